@@ -15,7 +15,7 @@ use crate::store::{StoreError, Txn};
 /// Beyond this many records per step, the rest is left to the next.
 pub(super) const PRUNED_AT_ONCE: usize = 4_096;
 /// What every replica has goes when it is so much, or all: to look for a few events costs as much as to look for many.
-const PRUNED_FROM_EVENTS: u64 = 64;
+const PRUNED_FROM_EVENTS: u64 = 32;
 /// So many records of a log that was there at the start are counted per round.
 const COUNTED_AT_ONCE: usize = 4_096;
 

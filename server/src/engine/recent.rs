@@ -88,10 +88,22 @@ struct Last {
     below: Below,
 }
 
-impl Last {
-    /// Nobody has heard of it: it was put and removed.
-    fn is_nothing(&self) -> bool {
-        self.len == REMOVED && self.below == Below::Nothing
+/// The recent edits of one batch.
+#[derive(Debug)]
+struct Group {
+    number: u64,
+    /// As the tree keeps it.
+    record: Vec<u8>,
+    /// How many of its edits are the last word on their key. By the time it goes mostly none is, and none is looked up.
+    last_words: usize,
+}
+
+/// Where the group of a number stands. Numbers follow each other, unless damage has taken some.
+fn place_of(groups: &VecDeque<Group>, number: u64) -> Option<usize> {
+    let usual = usize::try_from(number.checked_sub(groups.front()?.number)?).ok()?;
+    match groups.get(usual) {
+        Some(group) if group.number == number => Some(usual),
+        _ => groups.binary_search_by_key(&number, |group| group.number).ok(),
     }
 }
 
@@ -101,7 +113,7 @@ pub(super) struct Recent {
     limit_bytes: usize,
     last: BTreeMap<Shelf, BTreeMap<Name, Last>>,
     /// The groups there are, in the order of their numbers.
-    groups: VecDeque<(u64, Vec<u8>)>,
+    groups: VecDeque<Group>,
     bytes: usize,
     next: u64,
 }
@@ -120,9 +132,9 @@ impl Recent {
     /// Takes one batch's edits, and gives the record of the tree that keeps them.
     pub(super) fn take(&mut self, edits: &[(&[u8], Option<&[u8]>)]) -> (Vec<u8>, &[u8]) {
         let number = self.next;
-        let oldest = self.groups.front().map_or(number, |(oldest, _)| *oldest);
+        let oldest = self.groups.front().map_or(number, |oldest| oldest.number);
         self.note(number, encode(number, oldest, edits), Below::Nothing);
-        (group_key(number), self.groups.back().map(|(_, group)| group.as_slice()).unwrap_or_default())
+        (group_key(number), self.groups.back().map(|group| group.record.as_slice()).unwrap_or_default())
     }
 
     /// Reads a group that the tree has kept. Groups come in their order.
@@ -139,55 +151,59 @@ impl Recent {
     }
 
     /// `new` is what is below an event that is logged, where nothing is known of it.
-    fn note(&mut self, number: u64, group: Vec<u8>, new: Below) {
-        for (key, at, len) in edits(&group) {
+    fn note(&mut self, number: u64, record: Vec<u8>, new: Below) {
+        let mut last_words = 0;
+        for (key, at, len) in edits(&record) {
             let Some((shelf, name)) = key.split_first_chunk() else { continue };
-            // An event is logged only while it is in no log; whatever else is here may be in the tree as well.
-            let is_new = key.first() == Some(&b'L') && len != REMOVED;
             match self.last.entry(*shelf).or_default().entry(Name::from_slice(name)) {
                 Entry::Occupied(mut known) => {
-                    let below = known.get().below;
+                    let Last { group, below, .. } = *known.get();
+                    if let Some(place) = place_of(&self.groups, group) {
+                        self.groups[place].last_words -= 1;
+                    }
+                    if len == REMOVED && below == Below::Nothing {
+                        // The tree has never heard of it, and need not.
+                        known.remove();
+                        continue;
+                    }
                     known.insert(Last { group: number, at, len, below });
                 }
                 Entry::Vacant(place) => {
-                    let below = if is_new { new } else { Below::Perhaps };
+                    // An event is logged only while it is in no log; whatever else is here may be in the tree as well.
+                    let below = if key.first() == Some(&b'L') && len != REMOVED { new } else { Below::Perhaps };
                     place.insert(Last { group: number, at, len, below });
                 }
             }
+            last_words += 1;
         }
-        self.bytes += group.len();
-        self.groups.push_back((number, group));
+        self.bytes += record.len();
+        self.groups.push_back(Group { number, record, last_words });
         self.next = number + 1;
     }
 
     /// What has to be done in the tree so that the groups are not too many; [`Recent::forget`] follows when it is.
-    pub(super) fn overdue(&mut self) -> Overdue {
+    pub(super) fn overdue(&self) -> Overdue {
         let (mut overdue, mut bytes) = (Overdue::default(), self.bytes);
         // The newest stays, however large it is.
-        for (number, group) in self.groups.iter().take(self.groups.len().saturating_sub(1)) {
+        for Group { number, record, last_words } in self.groups.iter().take(self.groups.len().saturating_sub(1)) {
             if bytes <= self.limit_bytes {
                 break;
             }
-            bytes -= group.len();
+            bytes -= record.len();
             overdue.groups += 1;
             overdue.edits.push((group_key(*number), None));
-            for (key, ..) in edits(group) {
-                let Some((shelf, name)) = key.split_first_chunk::<SHELF_BYTES>() else { continue };
-                let Some(names) = self.last.get_mut(shelf) else { continue };
-                let Some(last) = names.get(name).copied().filter(|last| last.group == *number) else { continue };
-                if last.is_nothing() {
-                    names.remove(name);
-                } else {
-                    overdue.edits.push((key.to_vec(), value(group, &last).map(<[u8]>::to_vec)));
-                }
-            }
+            let still_last = edits(record).filter_map(|(key, ..)| {
+                let last = self.last_on(key).filter(|last| last.group == *number)?;
+                Some((key.to_vec(), value(record, last).map(<[u8]>::to_vec)))
+            });
+            overdue.edits.extend(still_last.take(*last_words));
         }
         overdue
     }
 
     /// What was overdue is done in the tree.
     pub(super) fn forget(&mut self, overdue: &Overdue) {
-        let oldest = self.groups.get(overdue.groups).map_or(self.next, |(number, _)| *number);
+        let oldest = self.groups.get(overdue.groups).map_or(self.next, |group| group.number);
         for (key, _) in &overdue.edits {
             let Some((shelf, name)) = key.split_first_chunk::<SHELF_BYTES>() else { continue };
             if let Some(names) = self.last.get_mut(shelf)
@@ -196,24 +212,26 @@ impl Recent {
                 names.remove(name);
             }
         }
-        for (_, group) in self.groups.drain(..overdue.groups) {
-            self.bytes -= group.len();
+        for group in self.groups.drain(..overdue.groups) {
+            self.bytes -= group.record.len();
         }
     }
 
+    fn last_on(&self, key: &[u8]) -> Option<&Last> {
+        let (shelf, name) = key.split_first_chunk()?;
+        self.last.get::<Shelf>(shelf)?.get(name)
+    }
+
     fn value(&self, last: &Last) -> Option<&[u8]> {
-        let place = self.groups.binary_search_by_key(&last.group, |(number, _)| *number).ok()?;
-        value(&self.groups.get(place)?.1, last)
+        value(&self.groups[place_of(&self.groups, last.group)?].record, last)
     }
 
     /// The last word on a key, if it is here.
     pub(super) fn get(&self, key: &[u8]) -> Option<Option<Vec<u8>>> {
-        let (shelf, name) = key.split_first_chunk()?;
-        let last = self.last.get::<Shelf>(shelf)?.get(name)?;
-        Some(self.value(last).map(<[u8]>::to_vec))
+        Some(self.value(self.last_on(key)?).map(<[u8]>::to_vec))
     }
 
-    /// The last words on the first keys of a range, so many at most, but for those of which nobody has heard.
+    /// The last words on the first keys of a range, so many at most.
     pub(super) fn within(&self, range: KeyRange<'_>, most: usize) -> Vec<Word> {
         let mut words = Vec::new();
         if !has_recent(range) {
@@ -223,7 +241,7 @@ impl Recent {
         for (shelf, names) in self.last.range(first_shelf(from)..) {
             let Some(from) = within_shelf(from, shelf, Ordering::Greater) else { continue };
             let Some(upto) = within_shelf(upto, shelf, Ordering::Less) else { break };
-            for (name, last) in names.range::<[u8], _>((from, upto)).filter(|(_, last)| !last.is_nothing()) {
+            for (name, last) in names.range::<[u8], _>((from, upto)) {
                 if words.len() == most {
                     return words;
                 }
