@@ -185,8 +185,11 @@ impl Core {
 
     /// Changes what the shell decides, from the next event on.
     pub fn set(&mut self, settings: Settings) {
-        for partition in self.partitions.iter_mut().flatten() {
-            (partition.cell_bytes, partition.state_bytes) = (settings.cell_bytes, settings.state_bytes);
+        let limits = (settings.cell_bytes, settings.state_bytes);
+        if limits != (self.settings.cell_bytes, self.settings.state_bytes) {
+            for partition in self.partitions.iter_mut().flatten() {
+                (partition.cell_bytes, partition.state_bytes) = limits;
+            }
         }
         self.settings = settings;
     }

@@ -22,7 +22,7 @@ use members::ranked;
 pub use members::{DEFAULT_REPLICAS, Member, Members, PartitionSet, Presence};
 
 /// The replicas of one partition, in the order of its preference list.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Replicas {
     /// Those that answer and count: the preference list.
     pub serving: Vec<NodeId>,
@@ -35,7 +35,7 @@ pub struct Replicas {
 }
 
 /// Whose quorums one layout asks for.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct ByLayout {
     /// Those of [`Replicas::serving`] that it counts.
     quorum: Vec<NodeId>,
@@ -263,7 +263,15 @@ impl View {
     ) -> Self {
         let current: Vec<NodeId> = members.current().map(|(node, _)| *node).collect();
         let place = |partition| known(partition).unwrap_or_else(|| Arc::new(members.place(&current, partition)));
-        let replicas = PartitionId::all().map(place).collect();
+        // Every request looks at its replicas, and few nodes have few orders: shared, they stay in the processor's cache.
+        let mut distinct: BTreeSet<Arc<Replicas>> = BTreeSet::new();
+        let shared = |replicas: Arc<Replicas>| {
+            distinct.get(&replicas).cloned().unwrap_or_else(|| {
+                distinct.insert(Arc::clone(&replicas));
+                replicas
+            })
+        };
+        let replicas = PartitionId::all().map(place).map(shared).collect();
         let start = members.layouts.digest() ^ u64::from(members.replicas);
         let placement = current.iter().fold(start, |digest, node| mix(digest ^ hash_of(node.0.as_bytes())));
         Self { me, members, alive, placement, replicas }

@@ -20,6 +20,7 @@ pub(crate) mod message;
 use std::collections::BTreeMap;
 
 use crdt::{Content, Decimal, Hlc, Mark, Tally};
+use smallvec::SmallVec;
 
 use crate::context::{self, MAX_RUN_EVENTS};
 use crate::id::{Actor, Cell, Context, Dot, Entry, NodeId, Seen};
@@ -33,17 +34,20 @@ const EPOCH: u64 = 1_735_689_600_000 << 16;
 /// Actors and their numbers.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Names {
-    actors: Vec<Actor>,
+    actors: SmallVec<[Actor; NEWEST]>,
     numbers: BTreeMap<Actor, u64>,
     /// How many of them the disk knows.
     kept: usize,
 }
 
+/// Most of what is written is by one of so many actors that were introduced last.
+const NEWEST: usize = 3;
+
 impl Names {
     /// Those that were read from somewhere, in the order of their numbers.
     pub(crate) fn known(actors: Vec<Actor>) -> Self {
         let numbers = actors.iter().copied().zip(0..).collect();
-        Self { kept: actors.len(), actors, numbers }
+        Self { kept: actors.len(), actors: actors.into(), numbers }
     }
 
     /// Are these fewer actors than were introduced?
@@ -57,6 +61,9 @@ impl Names {
 
     /// The number of an actor; the next free one if it has none. O(log actors).
     fn number(&mut self, actor: &Actor) -> u64 {
+        if let Some(back) = self.actors.iter().rev().take(NEWEST).position(|known| known == actor) {
+            return (self.actors.len() - 1 - back) as u64;
+        }
         *self.numbers.entry(*actor).or_insert_with(|| {
             self.actors.push(*actor);
             self.actors.len() as u64 - 1

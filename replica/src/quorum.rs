@@ -5,8 +5,12 @@
 //! one asks owners only. What a stand-in does not have says nothing: it never counts as an answer to a read.
 
 use serde::{Deserialize, Serialize};
+use smallvec::SmallVec;
 
 use crate::id::NodeId;
+
+/// Those who have to do with one request: seldom so many that they need an allocation.
+pub(crate) type Nodes = SmallVec<[NodeId; 5]>;
 
 /// How many must take part before a request is answered.
 ///
@@ -161,7 +165,7 @@ impl Receipt {
         self.holders.iter().any(|holder| holder.node == node)
     }
 
-    pub(crate) fn all(&self) -> Vec<NodeId> {
+    pub(crate) fn all(&self) -> Nodes {
         self.holders.iter().map(|holder| holder.node).collect()
     }
 }

@@ -12,7 +12,7 @@ mod sequence;
 mod transit;
 
 use std::borrow::Cow;
-use std::collections::{BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::io::ErrorKind;
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -103,7 +103,7 @@ pub struct Peers {
     me: NodeId,
     /// What was refused and dropped.
     pub counters: Counters,
-    links: RwLock<HashMap<NodeId, Link>>,
+    links: RwLock<BTreeMap<NodeId, Link>>,
     callers: Mutex<Callers>,
     wanted: UnboundedSender<(NodeId, SocketAddr)>,
     faults: RwLock<Faults>,

@@ -17,7 +17,7 @@ use crate::layout::View;
 use crate::message::{Message, Ticket};
 use crate::operation::{Answer, Failure, Operation, OwnerReport, PeerEntropy, Request, Tells, Write, Written};
 use crate::partition::{Partition, Peer};
-use crate::quorum::{Holder, Medium, Need, Part, QuorumKind, Receipt, Verdict};
+use crate::quorum::{Holder, Medium, Need, Nodes, Part, QuorumKind, Receipt, Verdict};
 pub use hedge::HedgeCount;
 pub(super) use hedge::Hedges;
 pub(super) use in_place::InPlace;
@@ -449,10 +449,10 @@ impl Core {
     }
 
     /// Everybody who could take part: owners that answer, those that stand in for the others, and this node.
-    fn candidates(&self, partition: PartitionId) -> Vec<NodeId> {
-        let Some(view) = &self.view else { return Vec::new() };
+    fn candidates(&self, partition: PartitionId) -> Nodes {
+        let Some(view) = &self.view else { return Nodes::new() };
         let owners = view.replicas(partition).serving.iter().filter(|node| view.alive.contains(node));
-        let mut candidates: Vec<NodeId> = owners.copied().chain(view.stand_ins(partition)).collect();
+        let mut candidates: Nodes = owners.copied().chain(view.stand_ins(partition)).collect();
         if !candidates.contains(&self.me.node) {
             candidates.push(self.me.node);
         }
@@ -473,7 +473,7 @@ impl Core {
                 let mut possible = self.candidates(pending.partition);
                 possible.retain(|node| !pending.barren.contains(node));
                 possible.extend(
-                    pending.receipt.all().into_iter().filter(|node| !possible.contains(node)).collect::<Vec<_>>(),
+                    pending.receipt.all().into_iter().filter(|node| !possible.contains(node)).collect::<Nodes>(),
                 );
                 let (replicas, need, receipt) = (view.replicas(pending.partition), pending.need, &pending.receipt);
                 match pending.what {
@@ -624,13 +624,13 @@ impl Core {
                 Failure::NoQuorum { needed: 1, answered: Vec::new(), silent: vec![to], may_take_effect: read.is_none() }
             }
             Awaited::Write(_) => {
-                let mut failure = self.no_quorum(partition, need, receipt.all(), true);
+                let mut failure = self.no_quorum(partition, need, receipt.all().into_vec(), true);
                 if let Failure::NoQuorum { silent, .. } = &mut failure {
                     silent.retain(|node| being_filled.iter().all(|(held, _)| held != node));
                 }
                 failure
             }
-            Awaited::Read(_) => self.no_quorum(partition, need, receipt.all(), false),
+            Awaited::Read(_) => self.no_quorum(partition, need, receipt.all().into_vec(), false),
         };
         step.out.push(origin.fail(failure));
     }

@@ -12,6 +12,7 @@
 
 use std::time::{Duration, Instant};
 
+use futures_util::FutureExt as _;
 use replica::{Gossip, Message};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -32,6 +33,8 @@ pub(super) const STRANGER_FRAME_BYTES: usize = 256 * 1024;
 /// was announced 16 MiB longer than it was, with right sums; what was said after it was taken for its end, and two nodes
 /// were strangers to each other for minutes.
 const SLOWEST_BYTES_PER_S: usize = 128 * 1024;
+/// Most frames have less, and are written without growing.
+const USUAL_BYTES: usize = 320;
 /// Length and sum.
 const HEAD_BYTES: usize = 8;
 /// What says that the sender is there: nothing, and the sum of nothing.
@@ -54,8 +57,10 @@ pub enum PeerFrame {
 
 /// A frame, ready to be sent.
 pub(super) fn encode<T: Serialize>(value: &T) -> Vec<u8> {
+    let mut head = Vec::with_capacity(USUAL_BYTES);
+    head.extend_from_slice(BEAT);
     // Writing into memory fails only for types that no frame has.
-    let mut out = postcard::to_extend(value, vec![0; HEAD_BYTES]).unwrap_or_else(|_| vec![0; HEAD_BYTES]);
+    let mut out = postcard::to_extend(value, head).unwrap_or_else(|_| BEAT.to_vec());
     let (head, payload) = out.split_at_mut(HEAD_BYTES);
     head[..4].copy_from_slice(&(payload.len() as u32).to_le_bytes());
     head[4..].copy_from_slice(&crc32fast::hash(payload).to_le_bytes());
@@ -125,11 +130,14 @@ async fn read_payload(
         return Err(invalid(format!("a frame of {len} bytes, the limit is {limit_bytes}")));
     }
     let mut bytes = Vec::with_capacity(len);
-    let time = SILENT_TIME + Duration::from_secs((len / SLOWEST_BYTES_PER_S) as u64);
-    let read = timeout(time, stream.take(len as u64).read_to_end(&mut bytes)).await;
-    read.map_err(|_| {
-        invalid(format!("a frame of {len} bytes of which {} s have not brought the end", time.as_secs()))
-    })??;
+    let mut payload = stream.take(len as u64);
+    // Most have come whole, and need no timer.
+    if len > 0 && payload.read_buf(&mut bytes).now_or_never().transpose()? != Some(len) {
+        let time = SILENT_TIME + Duration::from_secs((len / SLOWEST_BYTES_PER_S) as u64);
+        timeout(time, payload.read_to_end(&mut bytes)).await.map_err(|_| {
+            invalid(format!("a frame of {len} bytes of which {} s have not brought the end", time.as_secs()))
+        })??;
+    }
     if bytes.len() < len {
         return Err(std::io::ErrorKind::UnexpectedEof.into());
     }

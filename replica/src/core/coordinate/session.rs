@@ -170,7 +170,7 @@ impl Core {
                     self.bringing.entry(partition).or_default().push(bringing);
                 }
                 _ => {
-                    let failure = self.no_quorum(partition, bringing.need, receipt.all(), false);
+                    let failure = self.no_quorum(partition, bringing.need, receipt.all().into_vec(), false);
                     step.out.push(bringing.origin.fail(failure));
                 }
             }

@@ -10,7 +10,7 @@ use crate::id::{NodeId, PartitionId};
 use crate::message::{Change, Message, Ticket};
 use crate::operation::{Answer, Failure, Request, Tells, Write, Written};
 use crate::partition::Order;
-use crate::quorum::{Holder, Medium, Need, QuorumKind, Receipt};
+use crate::quorum::{Holder, Medium, Need, Nodes, QuorumKind, Receipt};
 
 /// Writes of at least so much are counted by the coordinator: their deltas are long messages.
 const COUNTED_BYTES: u64 = 32 * 1024;
@@ -144,8 +144,8 @@ impl Core {
     }
 
     /// Who is told of a write: every replica, whether it seems to answer or not, and those that stand in.
-    fn told(&self, task: Task) -> Vec<NodeId> {
-        let Some(view) = &self.view else { return Vec::new() };
+    fn told(&self, task: Task) -> Nodes {
+        let Some(view) = &self.view else { return Nodes::new() };
         let replicas = view.replicas(task.partition);
         let stand_ins = view.stand_ins(task.partition).into_iter().filter(|node| !replicas.contains(*node));
         replicas.all().chain(stand_ins).filter(|node| *node != self.me.node).collect()
