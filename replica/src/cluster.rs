@@ -4,6 +4,7 @@
 //! has been silent too long, or says that it hears nothing from here, is skipped until both hear each other again. This
 //! never changes who owns what.
 
+mod automatic;
 mod staging;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -17,6 +18,7 @@ use crate::detector::{Detector, Health, Opinion, Swim, Word};
 use crate::digest::hash_of;
 use crate::id::{Actor, ClusterId, Incarnation, NodeId, PartitionId};
 use crate::layout::{LayoutChange, Member, Members, PartitionSet, Presence, View, propose};
+use crate::placement::Plan;
 
 /// How often nodes say that they are there.
 pub const BEAT_MS: u64 = 250;
@@ -76,6 +78,8 @@ pub enum ClusterAction {
     Reincarnate(Incarnation),
     /// Something was decided, here or elsewhere: keep it, and live by it.
     Decided(Arc<Decisions>),
+    /// This node has [by itself](Cluster::with_automatic_layouts) committed this plan: for the log.
+    SharedOut(Box<Plan>),
     /// This node tells that another has taken the place of one that answers here. It was not believed; if the one is
     /// really gone, it will be.
     Doubted {
@@ -107,6 +111,7 @@ pub struct Cluster {
     changed: bool,
     /// What an operator wants of the layout, and has not committed.
     staged: Vec<LayoutChange>,
+    commits_by_itself: bool,
     decisions: Decisions,
 }
 
@@ -138,6 +143,7 @@ impl Cluster {
             view,
             changed: false,
             staged: Vec::new(),
+            commits_by_itself: false,
             decisions: Decisions::default(),
         }
     }
@@ -379,6 +385,7 @@ impl Cluster {
             self.connect(out);
             self.publish(now_ms, out);
             self.tell_all(out);
+            self.share_out(now_ms, out);
         }
     }
 
@@ -408,6 +415,7 @@ impl Cluster {
         let stretch_percent = self.health.stretch_percent();
         self.detect(out, |detector, out| detector.tick(now_ms, stretch_percent, out));
         self.publish(now_ms, out);
+        self.share_out(now_ms, out);
         for (node, _) in self.members.current().filter(|(node, _)| **node != self.me) {
             out.push(ClusterAction::Send(*node, self.beat(*node, now_ms)));
         }

@@ -17,7 +17,7 @@ use crate::digest::{hash_of, mix};
 use crate::id::{NodeId, PartitionId};
 use crate::quorum::{Medium, Need, Receipt, Verdict};
 pub use decided::{Change as LayoutChange, Layout, Layouts, MAX_REPLICAS, Proposal, Refused};
-pub(crate) use decided::{check, propose};
+pub(crate) use decided::{check, equal_shares, propose};
 use members::ranked;
 pub use members::{DEFAULT_REPLICAS, Member, Members, PartitionSet, Presence};
 

@@ -87,6 +87,8 @@ pub struct Plan {
     pub nodes: usize,
     /// Does another node join in the middle?
     pub join: bool,
+    /// Do the nodes commit layouts [by themselves](crate::Cluster::with_automatic_layouts)?
+    pub automatic: bool,
     /// Do operators commit layouts, now and then several at once?
     pub layouts: bool,
     /// Is the disk of a node copied now and then, and the copy started beside the original?
@@ -117,6 +119,7 @@ impl Default for Plan {
             calm_ms: 15_000,
             nodes: 3,
             join: false,
+            automatic: false,
             layouts: false,
             copies: false,
             upgrades: false,

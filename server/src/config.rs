@@ -47,7 +47,7 @@ const STREAM_LATENCY_MS: RangeInclusive<u64> = 1..=60_000;
 /// Who decides what a node bears that joins.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
 pub enum Placement {
-    /// Nobody: every member bears about the same, until a layout is committed.
+    /// The cluster: every member bears the same, until an operator commits a layout.
     #[default]
     Automatic,
     /// Operators: the first node begins with a layout, and whoever joins bears nothing before the next is committed.

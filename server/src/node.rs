@@ -254,6 +254,11 @@ impl Node {
                 ClusterAction::Connect(node, address) => self.peers.connect(node, address, self.now_ms()),
                 ClusterAction::View(view) => self.publish_view(view, cluster.decisions()),
                 ClusterAction::Reincarnate(incarnation) => self.reincarnate(Some(incarnation)),
+                ClusterAction::SharedOut(plan) => tracing::info!(
+                    "placement is automatic: a layout is committed in which each of {} members owns up to {} partitions",
+                    plan.load.len(),
+                    plan.load.values().map(|(_, owned)| *owned).max().unwrap_or(0),
+                ),
                 ClusterAction::Doubted { by, replaced } => {
                     let view = cluster.view();
                     self.peers.note_usurper(&view.name(by), &view.name(replaced));
@@ -479,7 +484,8 @@ impl Node {
             }
             token::decide_secret(&mut decisions, by);
         }
-        let cluster = Cluster::new(identity.node, member, members, options.replicas).with_decisions(decisions);
+        let cluster = Cluster::new(identity.node, member, members, options.replicas);
+        let cluster = cluster.with_decisions(decisions).with_automatic_layouts();
         let joined_in = nameplate.as_ref().map(|nameplate| nameplate.joined_in(joins, moved_from.is_some()));
         let joined_in = joined_in.transpose().map_err(|why| Error::Directory(options.data.clone(), why))?;
         let cluster = cluster.joined_in(joined_in.unwrap_or(Incarnation(0)));

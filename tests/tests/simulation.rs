@@ -8,6 +8,7 @@ fn assert_safe(plan: &Plan, seeds: std::ops::Range<u64>) {
     for seed in seeds {
         let outcome = run(seed, plan);
         let join = if plan.join { " --join" } else { "" };
+        let automatic = if plan.automatic { " --automatic" } else { "" };
         let layouts = if plan.layouts { " --layouts" } else { "" };
         let copies = if plan.copies { " --copies" } else { "" };
         let upgrades = if plan.upgrades { " --upgrades" } else { "" };
@@ -17,7 +18,7 @@ fn assert_safe(plan: &Plan, seeds: std::ops::Range<u64>) {
         let nodes = plan.nodes;
         assert_eq!(
             outcome.violation, None,
-            "seed {seed}; replay: simulate --seeds 1 --from {seed} --nodes {nodes}{join}{layouts}{copies}{upgrades}{limits}{rot}{scene}"
+            "seed {seed}; replay: simulate --seeds 1 --from {seed} --nodes {nodes}{join}{automatic}{layouts}{copies}{upgrades}{limits}{rot}{scene}"
         );
         acknowledged += outcome.acknowledged;
     }
@@ -32,6 +33,11 @@ fn assert_caught(sabotage: Sabotage, plan: Plan) {
 #[test]
 fn nothing_acknowledged_is_lost_and_nothing_removed_comes_back_with_three_nodes() {
     assert_safe(&Plan::default(), 0..60);
+}
+
+#[test]
+fn nothing_is_lost_while_nodes_commit_layouts_by_themselves() {
+    assert_safe(&Plan { nodes: 4, join: true, automatic: true, ..Plan::default() }, 0..20);
 }
 
 #[test]

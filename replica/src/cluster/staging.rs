@@ -2,7 +2,7 @@
 
 use crate::cluster::{Cluster, ClusterAction};
 use crate::id::NodeId;
-use crate::layout::{LayoutChange, Proposal, Refused, check, propose};
+use crate::layout::{Layout, LayoutChange, Proposal, Refused, check, propose};
 
 impl Cluster {
     /// What is staged here: on this node, as long as it runs.
@@ -64,11 +64,16 @@ impl Cluster {
         if proposal.id != id {
             return Err(Refused::OtherPlan { now: proposal.id });
         }
-        self.members.commit(self.actor(), proposal.layout);
         self.staged.clear();
+        self.live_by(proposal.layout, now_ms, out);
+        Ok(())
+    }
+
+    /// Puts a layout in place of those that hold, and tells everybody.
+    pub(super) fn live_by(&mut self, layout: Layout, now_ms: u64, out: &mut Vec<ClusterAction>) {
+        self.members.commit(self.actor(), layout);
         self.changed = true;
         self.publish(now_ms, out);
         self.tell_all(out);
-        Ok(())
     }
 }

@@ -2,8 +2,8 @@
 //!
 //! A committed layout is itself a causal value: it replaces the layouts that its operator's node knew. Two operators
 //! who commit on two sides of a cut leave two, side by side; both are honoured (see [`Replicas`](super::Replicas))
-//! until one more commit has seen them both. As long as there is none, placement is automatic: every member bears the
-//! same.
+//! until one more commit has seen them both. As long as no operator has committed one, placement is automatic: every
+//! member bears the same, by layouts that the cluster commits itself.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -18,6 +18,10 @@ use crate::placement::{MAX_CAPACITY, MAX_ZONE_BYTES, Owners, Plan, Role, plan};
 
 /// The most replicas of a partition.
 pub const MAX_REPLICAS: u8 = 9;
+
+/// A layout that has a word on this node, which there is not, and on no other, is no operator's. (Said so, it has the
+/// same bytes as any other, and nodes of earlier releases live by it.)
+const NOBODY: NodeId = NodeId(uuid::Uuid::nil());
 
 /// What was decided.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -45,6 +49,12 @@ impl Layouts {
     /// Those that hold, in an order that is the same everywhere, each with the commit it came by.
     pub fn iter(&self) -> impl ExactSizeIterator<Item = (&Dot, &Layout)> + Clone + '_ {
         self.0.live().iter()
+    }
+
+    /// Has no operator committed any? Then every member is to bear the same.
+    #[must_use]
+    pub fn are_automatic(&self) -> bool {
+        self.iter().all(|(_, layout)| layout.replicas_said_in == 0 && layout.said_in.keys().eq([&NOBODY]))
     }
 
     /// How many commits are known.
@@ -156,6 +166,7 @@ pub struct Proposal {
 /// What would be committed if `staged` was done to what holds now.
 pub(crate) fn propose(members: &Members, staged: &[Change]) -> Result<Proposal, Refused> {
     let mut decided = together(members);
+    decided.said_in.remove(&NOBODY);
     let last = decided.said_in.values().copied().max().unwrap_or(0).max(decided.replicas_said_in);
     let round = last.saturating_add(1);
     for change in staged {
@@ -197,6 +208,13 @@ pub(crate) fn propose(members: &Members, staged: &[Change]) -> Result<Proposal, 
     let layout = Layout { owners: plan.owners.clone(), ..decided };
     let id = hash_of(&[&members.layouts.digest().to_be_bytes()[..], &layout.bytes()].concat());
     Ok(Proposal { id, layout, plan, load_before })
+}
+
+/// The layout in which every member bears the same, and to which least has to move.
+pub(crate) fn equal_shares(members: &Members) -> (Layout, Plan) {
+    let roles = members.current().map(|(node, _)| (*node, Role::default())).collect();
+    let plan = plan(&roles, members.replicas(), &members.targets());
+    (Layout { roles, said_in: [(NOBODY, 0)].into(), owners: plan.owners.clone(), ..together(members) }, plan)
 }
 
 /// What several layouts say together; without any, that every member bears the same. Whoever has taken another's place

@@ -72,6 +72,7 @@ impl World<'_> {
         let own = Member { incarnation: node.incarnation, version, ..member(n, filled) };
         let cluster = Cluster::new(node.id, own, Some(node.kept.clone()), DEFAULT_REPLICAS);
         let cluster = cluster.with_decisions(node.decisions()).joined_in(node.joined_in);
+        let cluster = if self.plan.automatic { cluster.with_automatic_layouts() } else { cluster };
         node.running = Some((core, cluster));
         node.callers = Callers::new(node.id);
         let life = node.life;
@@ -240,7 +241,7 @@ impl World<'_> {
         for action in actions {
             match action {
                 ClusterAction::Send(to, gossip) => self.send(n, to, Packet::Gossip(gossip)),
-                ClusterAction::Connect(..) | ClusterAction::Doubted { .. } => {}
+                ClusterAction::Connect(..) | ClusterAction::Doubted { .. } | ClusterAction::SharedOut(_) => {}
                 ClusterAction::Decided(decisions) => self.nodes[n].decisions = decisions.as_ref().clone(),
                 ClusterAction::View(view) => {
                     self.check_layouts(&view);

@@ -82,7 +82,8 @@ impl Machine {
                 ClusterAction::Connect(..)
                 | ClusterAction::Reincarnate(_)
                 | ClusterAction::Decided(_)
-                | ClusterAction::Doubted { .. } => {}
+                | ClusterAction::Doubted { .. }
+                | ClusterAction::SharedOut(_) => {}
             }
         }
     }

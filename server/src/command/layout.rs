@@ -138,7 +138,7 @@ fn show(node: &Node) -> Reply {
     let members = &view.members;
     let layouts: Vec<(&replica::Dot, &Layout)> = members.layouts.iter().collect();
     let placement = match layouts.len() {
-        0 => "automatic: every member bears the same",
+        _ if members.layouts.are_automatic() => "automatic: every member bears the same",
         1 => "committed",
         _ => "several layouts were committed at once: all are honoured until one more is committed",
     };

@@ -156,7 +156,7 @@ fn scrub(node: &Node) -> Reply {
 
 fn layout(view: &View) -> Reply {
     let placement = match view.members.layouts.iter().count() {
-        0 => "automatic",
+        _ if view.members.layouts.are_automatic() => "automatic",
         1 => "committed",
         _ => "several at once",
     };

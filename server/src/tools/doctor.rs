@@ -10,6 +10,7 @@ use redis_protocol::resp2::types::OwnedFrame;
 use crate::error::Error;
 use crate::tools::client::{Address, Client, ServerOptions, items, named, number, text, words};
 use crate::tools::cluster::{Member, field, members, nodes};
+use crate::tools::layout::is_automatic;
 use crate::tools::table::say;
 
 /// Clocks apart by so much: which of two concurrent values is shown, and when keys end, may surprise.
@@ -239,7 +240,7 @@ fn check_versions(seen: &[Seen], findings: &mut Findings) {
 fn check_layout(layout: &OwnedFrame, findings: &mut Findings) {
     let layouts = named(layout, "layouts").map_or(0, |layouts| items(layouts).len());
     match layouts {
-        0 => findings.ok("placement is automatic: every member bears the same"),
+        _ if is_automatic(layout) => findings.ok("placement is automatic: every member bears the same"),
         1 => findings.ok("one layout is committed"),
         several => findings.warn(format!(
             "{several} layouts were committed at once, and a quorum of each is asked: commit once more (dotted layout commit --yes)"

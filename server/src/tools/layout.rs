@@ -106,10 +106,15 @@ pub fn layout(options: &LayoutOptions) -> Result<(), Error> {
     Ok(())
 }
 
+/// Has no operator committed a layout yet?
+pub(super) fn is_automatic(layout: &OwnedFrame) -> bool {
+    field(layout, "placement").starts_with("automatic")
+}
+
 fn show(layout: &OwnedFrame) {
     let committed = named(layout, "layouts").map_or(&[][..], items);
     let commits: Vec<String> = committed.iter().map(|layout| field(layout, "commit")).collect();
-    let by = if commits.is_empty() { String::new() } else { format!(" ({})", commits.join(", ")) };
+    let by = if is_automatic(layout) { String::new() } else { format!(" ({})", commits.join(", ")) };
     let (placement, replicas) = (field(layout, "placement"), field(layout, "replicas"));
     let mut table = Table::new(["NODE", "ANSWERS", "ZONE", "CAPACITY", "OWNS", "SERVES", "FILLS", "GIVES AWAY"]);
     for node in nodes(layout) {

@@ -6,9 +6,9 @@
 use clap::Args;
 
 use crate::error::Error;
-use crate::tools::client::{Client, ServerOptions, items, named, number, words};
+use crate::tools::client::{Client, ServerOptions, named, number, words};
 use crate::tools::cluster::{Member, field, members, nodes};
-use crate::tools::layout::{commit, described, plan, revert, role, stage, staged, wait};
+use crate::tools::layout::{commit, described, is_automatic, plan, revert, role, stage, staged, wait};
 use crate::tools::table::say;
 
 /// What is done with the plan.
@@ -75,8 +75,9 @@ pub fn join(options: &JoinOptions) -> Result<(), Error> {
     find(&mut client, &options.server, &options.member)?;
     let role = role(options.zone.as_deref(), options.capacity);
     let layout = client.call(&words([&b"DOT.LAYOUT"[..], b"SHOW"]))?;
-    let is_automatic = named(&layout, "layouts").is_none_or(|layouts| items(layouts).is_empty());
-    if is_automatic && role.is_empty() {
+    let own = nodes(&layout).iter().find(|node| field(node, "node") == options.member);
+    let capacity = own.and_then(|node| named(node, "capacity")).map_or(0, number);
+    if is_automatic(&layout) && capacity > 0 && role.is_empty() {
         say(format_args!(
             "placement is automatic: {} has had its share since it joined; --zone or --capacity decide otherwise\n",
             options.member
@@ -84,9 +85,7 @@ pub fn join(options: &JoinOptions) -> Result<(), Error> {
         return if options.agreement.no_wait { Ok(()) } else { wait(&mut client, options.agreement.timeout) };
     }
     // One that has a share keeps it.
-    let own = nodes(&layout).iter().find(|node| field(node, "node") == options.member);
-    let capacity = own.and_then(|node| named(node, "capacity")).map_or(0, number).max(1);
-    let role = if role.is_empty() { vec!["CAPACITY".to_owned(), capacity.to_string()] } else { role };
+    let role = if role.is_empty() { vec!["CAPACITY".to_owned(), capacity.max(1).to_string()] } else { role };
     decide(&mut client, &options.agreement, &[[vec![options.member.clone()], role].concat()])
 }
 

@@ -29,6 +29,9 @@ struct Arguments {
     /// Let another node join in the middle.
     #[arg(long)]
     join: bool,
+    /// Let the nodes commit a layout by themselves when it has.
+    #[arg(long, requires = "join")]
+    automatic: bool,
     /// Let operators commit layouts, also several at once.
     #[arg(long)]
     layouts: bool,
@@ -85,6 +88,7 @@ fn main() -> ExitCode {
         seconds,
         calm,
         join,
+        automatic,
         layouts,
         copies,
         upgrades,
@@ -104,6 +108,7 @@ fn main() -> ExitCode {
         scene,
         nodes,
         join,
+        automatic,
         layouts,
         copies,
         upgrades,

@@ -1,0 +1,186 @@
+//! Placement without an operator: when members have joined, one node plans and commits a layout in which all bear the
+//! same.
+//!
+//! Up to `N` members there is nothing to plan, as each owns everything. Beyond, rendezvous hashing alone would leave the
+//! heaviest of 24 nodes a sixth more than its share. Who commits is the *claimant*, as in riak_core; here it is not
+//! elected, and nothing depends on there being only one: two leave sibling layouts as two operators do, and both come to
+//! the same plan from those.
+
+use std::collections::BTreeSet;
+
+use crate::cluster::{Cluster, ClusterAction};
+use crate::id::NodeId;
+use crate::layout::{Layout, PartitionSet, equal_shares};
+
+impl Cluster {
+    /// The same, giving those who join their exact share with the fewest moves, as long as no operator has committed a
+    /// layout. Every node of the cluster should: any may be the one to do it. Without it shares are as equal as rendezvous
+    /// hashing makes them.
+    #[must_use]
+    pub fn with_automatic_layouts(self) -> Self {
+        Self { commits_by_itself: true, ..self }
+    }
+
+    /// Commits equal shares if they are due, and this node is the one to.
+    pub(super) fn share_out(&mut self, now_ms: u64, out: &mut Vec<ClusterAction>) {
+        if self.commits_by_itself && self.members.layouts.are_automatic() && self.is_claimant() && self.is_layout_due()
+        {
+            let (layout, plan) = equal_shares(&self.members);
+            out.push(ClusterAction::SharedOut(Box::new(plan)));
+            self.live_by(layout, now_ms, out);
+        }
+    }
+
+    /// The first that answers of those who hold something. Not on the smaller side of a cut: an operator may be at work
+    /// on the other.
+    fn is_claimant(&self) -> bool {
+        let nothing = PartitionSet::none();
+        let holds = |node: &&NodeId| self.members.nodes.get(node).is_some_and(|member| member.filled != nothing);
+        self.view.alive.iter().find(holds) == Some(&self.me)
+            && 2 * self.view.alive.len() > self.members.current().count()
+    }
+
+    fn is_layout_due(&self) -> bool {
+        let members = &self.members;
+        let current: BTreeSet<NodeId> = members.current().map(|(node, _)| *node).collect();
+        let addresses: BTreeSet<_> = members.current().map(|(_, member)| member.peer_address).collect();
+        if addresses.len() < current.len() {
+            // One is about to say that it takes the other's place, and with that its share.
+            return false;
+        }
+        let mut layouts = members.layouts.iter().map(|(_, layout)| layout);
+        let Some(first) = layouts.next() else { return current.len() > usize::from(members.replicas) };
+        let bearers: BTreeSet<NodeId> = first.roles.keys().filter_map(|node| members.successor(*node)).collect();
+        // Two claimants who do not hear each other would replace each other's equal siblings for ever.
+        let is_to_go = |sibling: &Layout| sibling != first || self.view.alive == current;
+        bearers != current || first.roles.len() != current.len() || layouts.any(is_to_go)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::VecDeque;
+
+    use uuid::Uuid;
+
+    use crate::cluster::{BEAT_MS, Cluster, ClusterAction};
+    use crate::id::{Incarnation, NodeId, PARTITIONS, PartitionId};
+    use crate::layout::{Member, Members, PartitionSet, Presence};
+
+    fn id(at: usize) -> NodeId {
+        NodeId(Uuid::from_u128(at as u128 + 1))
+    }
+
+    /// Membership machines, and between which of them nothing arrives.
+    struct Net {
+        nodes: Vec<Cluster>,
+        now_ms: u64,
+        is_cut: fn(usize, usize) -> bool,
+    }
+
+    impl Net {
+        fn of(count: u16) -> Self {
+            let mut net = Self { nodes: Vec::new(), now_ms: 0, is_cut: |_, _| false };
+            (0..count).for_each(|port| net.join(port, 0));
+            net
+        }
+
+        fn join(&mut self, port: u16, by: usize) {
+            let (at, address) = (self.nodes.len(), ([127, 0, 0, 1], port).into());
+            let filled = if at == 0 { PartitionSet::all() } else { PartitionSet::none() };
+            let own = Member::starting(at.to_string(), address, address, Incarnation(at as u32 + 1), filled);
+            self.nodes.push(Cluster::new(id(at), own, None, 3).with_automatic_layouts());
+            self.at(at, |node, now_ms, out| node.linked(id(by), now_ms, out));
+            self.beat(2);
+            self.at(at, |node, now_ms, out| node.set_filled(&[PartitionId::of_slot(0)], Presence::In, now_ms, out));
+        }
+
+        fn at(&mut self, at: usize, work: impl FnOnce(&mut Cluster, u64, &mut Vec<ClusterAction>)) {
+            let mut out = Vec::new();
+            work(&mut self.nodes[at], self.now_ms, &mut out);
+            let mut under_way: VecDeque<_> = out.drain(..).map(|action| (at, action)).collect();
+            while let Some((from, action)) = under_way.pop_front() {
+                let ClusterAction::Send(to, gossip) = action else { continue };
+                let to = to.0.as_u128() as usize - 1;
+                if from != to && !(self.is_cut)(from, to) && !(self.is_cut)(to, from) {
+                    self.nodes[to].receive(id(from), gossip, self.now_ms, &mut out);
+                    assert!(self.members(to).layouts.commits() < 50, "commits come to no end");
+                    under_way.extend(out.drain(..).map(|action| (to, action)));
+                }
+            }
+        }
+
+        fn beat(&mut self, times: usize) {
+            for _ in 0..times {
+                self.now_ms += BEAT_MS;
+                (0..self.nodes.len()).for_each(|at| self.at(at, Cluster::tick));
+            }
+        }
+
+        fn cut(&mut self, is_cut: fn(usize, usize) -> bool) {
+            self.is_cut = is_cut;
+            self.beat(20);
+        }
+
+        fn members(&self, at: usize) -> &Members {
+            &self.nodes[at].view().members
+        }
+
+        fn owned_by(&self, at: usize) -> u32 {
+            self.members(at).targets().load().get(&id(at)).copied().unwrap_or(0)
+        }
+    }
+
+    #[test]
+    fn who_joins_gets_its_exact_share_and_nothing_else_moves() {
+        let mut net = Net::of(3);
+        assert_eq!(net.members(0).layouts.commits(), 0, "each owns everything");
+        for at in 3..9 {
+            let before = net.members(0).targets();
+            net.join(at as u16, at - 1);
+            let after = net.members(at).targets();
+            let fair = (3 * u32::from(PARTITIONS)).div_ceil(at as u32 + 1);
+            assert_eq!(after.load().into_values().max(), Some(fair));
+            for partition in PartitionId::all() {
+                assert!(after.of(partition).iter().all(|node| *node == id(at) || before.of(partition).contains(node)));
+            }
+        }
+        assert_eq!(net.members(0).layouts.commits(), 6, "one for each");
+    }
+
+    #[test]
+    fn once_an_operator_has_committed_nobody_else_does() {
+        let mut net = Net::of(4);
+        net.at(2, |node, now_ms, out| node.commit(node.propose().unwrap().id, now_ms, out).unwrap());
+        net.join(4, 0);
+        assert_eq!((net.owned_by(4), net.members(4).layouts.are_automatic()), (0, false));
+    }
+
+    #[test]
+    fn who_joins_the_smaller_side_of_a_cut_waits_for_it_to_heal() {
+        let mut net = Net::of(5);
+        net.cut(|one, other| [0, 5].contains(&one) && ![0, 5].contains(&other));
+        net.join(5, 0);
+        assert_eq!(net.owned_by(5), 0);
+        net.cut(|_, _| false);
+        assert_eq!(net.owned_by(5), 512);
+    }
+
+    #[test]
+    fn two_claimants_who_do_not_hear_each_other_come_to_rest() {
+        let mut net = Net::of(5);
+        net.cut(|one, other| (one, other) == (0, 1));
+        net.join(5, 2);
+        assert_eq!((net.owned_by(5), net.members(5).layouts.iter().len()), (512, 2));
+        net.cut(|_, _| false);
+        assert_eq!((net.owned_by(5), net.members(5).layouts.iter().len()), (512, 1));
+    }
+
+    #[test]
+    fn who_takes_a_place_takes_its_share_without_a_new_layout() {
+        let mut net = Net::of(4);
+        net.cut(|one, _| one == 3);
+        net.join(3, 0);
+        assert_eq!((net.owned_by(4), net.members(4).layouts.commits()), (768, 1));
+    }
+}
