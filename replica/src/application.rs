@@ -251,7 +251,7 @@ mod tests {
         fn proceed(&self, counted: &Counted, answers: Vec<Answer>) -> Next<usize> {
             let (mut asks, mut asked) = (Vec::new(), Vec::new());
             for (partition, answer) in counted.asked.take().into_iter().zip(answers) {
-                let Answer::Page(keys, next) = answer else { panic!("{answer:?} is no page") };
+                let Answer::Page(keys, next, _) = answer else { panic!("{answer:?} is no page") };
                 counted.keys.set(counted.keys.get() + keys.len());
                 if let Some(next) = next {
                     asks.push(Ask::Partition(partition, page(next.0)));
@@ -272,7 +272,7 @@ mod tests {
             Step::Ask(requests) => requests,
             other => panic!("{other:?}"),
         });
-        let mut answered = |id| service.answered(id, Answer::Page(Vec::new(), None));
+        let mut answered = |id| service.answered(id, Answer::Page(Vec::new(), None, Default::default()));
         assert!(first.iter().all(|(id, _)| matches!(answered(*id), Step::Wait)));
         let last = second.iter().map(|(id, _)| answered(*id)).last();
         assert!(matches!(last, Some(Step::Done(1, 0))));
@@ -292,7 +292,7 @@ mod tests {
                 let pages = 3_u64.saturating_sub(request.partition.number().into());
                 let keys = if pages > 1 { vec![(b"k".as_slice().into(), CellKind::Value); 2] } else { Vec::new() };
                 let next = (from.0 + 1 < pages).then_some(KeyHash(from.0 + 1));
-                step = service.answered(id, Answer::Page(keys, next));
+                step = service.answered(id, Answer::Page(keys, next, Default::default()));
             }
         }
         assert_eq!(rounds, [1_024, 2, 1]);

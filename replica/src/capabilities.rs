@@ -43,6 +43,8 @@ impl Capabilities {
     pub const WATCHED: Self = Self(2048);
     /// Its frames say when they were sent.
     pub const TIMED: Self = Self(4096);
+    /// It is told who has looked through a partition in place of the one that it has asked.
+    pub const RELAYED: Self = Self(8192);
     /// Those of this program.
     pub const OURS: Self = Self(
         Self::READS_WITH_DIGEST.0
@@ -57,7 +59,8 @@ impl Capabilities {
             | Self::COUNTS_HOLDERS.0
             | Self::NOTES.0
             | Self::WATCHED.0
-            | Self::TIMED.0,
+            | Self::TIMED.0
+            | Self::RELAYED.0,
     );
 
     /// Does it have all of these?
@@ -93,6 +96,9 @@ impl Message {
             }
             Message::DeltaFor(_, _, partition, medium, changes) if !theirs.has(Capabilities::COUNTS_HOLDERS) => {
                 return Some(Cow::Owned(Message::Delta(Ticket::NOBODY, *partition, *medium, changes.clone())));
+            }
+            Message::ForwardedBy(_, ticket, partition, answer) if !theirs.has(Capabilities::RELAYED) => {
+                return Some(Cow::Owned(Message::Forwarded(*ticket, *partition, answer.clone())));
             }
             Message::DeltaWritten(..) => Capabilities::COUNTS_HOLDERS,
             Message::HeldUnder(..) | Message::FetchedAside(..) if !theirs.has(Capabilities::PLACED_ANSWERS) => {
@@ -168,7 +174,12 @@ mod tests {
         assert!(plain.understood(Capabilities::default()).is_some());
         let write = request(Operation::Write(Write::Set(b"v".to_vec())));
         let nobody = crate::NodeId(uuid::Uuid::from_u128(1));
+        let count = crate::Answer::Count(7, crate::Receipt::default());
         let placed = [
+            (
+                Message::ForwardedBy(nobody, Ticket(1), partition, count.clone()),
+                Message::Forwarded(Ticket(1), partition, count),
+            ),
             (Message::ForwardWrite(Ticket(1), write.clone()), Message::Forward(Ticket(1), write)),
             (
                 Message::DeltaFor(nobody, Ticket(1), partition, Medium::Disk, Vec::new()),

@@ -402,7 +402,8 @@ impl Core {
             Message::ForwardWrite(ticket, request) => {
                 self.on_forward(step, from, ticket, request, Some(Share::Counts));
             }
-            Message::Forwarded(ticket, _, answer) => self.on_forwarded(step, ticket, answer),
+            Message::Forwarded(ticket, _, answer) => self.on_forwarded(step, from, ticket, answer),
+            Message::ForwardedBy(by, ticket, _, answer) => self.on_forwarded(step, by, ticket, answer),
             Message::Delta(ticket, partition, medium, changes) => {
                 self.on_delta(step, (from, from), ticket, partition, medium, &changes);
             }
@@ -662,6 +663,16 @@ impl Origin {
             Origin::Node(node, ticket, partition) => {
                 Action::Send(node, Message::Forwarded(ticket, partition, answer.into_sent()))
             }
+        }
+    }
+
+    /// Passes on what another node has answered.
+    fn relay(self, by: NodeId, answer: Answer) -> Action {
+        match self {
+            Origin::Node(node, ticket, partition) if answer.covered_by().is_some() => {
+                Action::Send(node, Message::ForwardedBy(by, ticket, partition, answer))
+            }
+            _ => self.answer(answer),
         }
     }
 

@@ -223,6 +223,8 @@ pub enum Message {
     DeltaWritten(Ticket, PartitionId, Medium, Box<Written>, Vec<Change>),
     /// As [`Message::Delta`], to be told to the node that counts.
     DeltaFor(NodeId, Ticket, PartitionId, Medium, Vec<Change>),
+    /// As [`Message::Forwarded`], where not the sender has looked through the partition, but this owner in its place.
+    ForwardedBy(NodeId, Ticket, PartitionId, Answer),
 }
 
 /// Keys with all the events of theirs that the receiver lacks.
@@ -327,6 +329,7 @@ impl Message {
                 request.partition
             }
             Message::Forwarded(_, partition, _)
+            | Message::ForwardedBy(_, _, partition, _)
             | Message::Delta(_, partition, ..)
             | Message::DeltaWritten(_, partition, ..)
             | Message::DeltaFor(_, _, partition, ..)

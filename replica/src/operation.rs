@@ -290,6 +290,9 @@ pub(crate) fn places(count: u64, from: i64, to: i64) -> std::ops::Range<u64> {
 }
 
 /// What comes back.
+///
+/// What looks at a whole partition is answered by one owner, whom its [`Receipt`] names. That one does not travel: the
+/// node that has asked knows who has answered.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Answer {
     /// To a write.
@@ -300,15 +303,15 @@ pub enum Answer {
     /// list, and then of those that stand in for owners.
     Explained(Vec<(NodeId, Part, Option<OwnerReport>)>),
     /// To [`Operation::Scan`]: keys with their types, and where to go on, if anywhere.
-    Page(Vec<(ByteString, CellKind)>, Option<KeyHash>),
+    Page(Vec<(ByteString, CellKind)>, Option<KeyHash>, #[serde(skip)] Receipt),
     /// To [`Operation::Count`].
-    Count(u64),
+    Count(u64, #[serde(skip)] Receipt),
     /// To [`Operation::Entropy`].
     Entropy(Vec<PeerEntropy>),
     /// It could not be done.
     Failed(Failure),
     /// To [`Operation::Map`]: what the keys of the page come to, by name, and where to go on, if anywhere.
-    Mapped(Vec<(ByteString, ByteString)>, Option<KeyHash>),
+    Mapped(Vec<(ByteString, ByteString)>, Option<KeyHash>, #[serde(skip)] Receipt),
     /// To [`Operation::Weigh`]: keys and cells as they are stored, in bytes; nothing if no scrub has read all of them
     /// yet in this run of the node.
     Weighed(Option<u64>),
@@ -358,6 +361,15 @@ pub struct Found {
 }
 
 impl Answer {
+    /// Who has looked through the partition, if this is an answer of that kind.
+    #[must_use]
+    pub fn covered_by(&self) -> Option<&Receipt> {
+        match self {
+            Answer::Page(.., receipt) | Answer::Count(_, receipt) | Answer::Mapped(.., receipt) => Some(receipt),
+            _ => None,
+        }
+    }
+
     /// As it travels to another node.
     pub(crate) fn into_sent(self) -> Self {
         match self {
@@ -369,9 +381,12 @@ impl Answer {
         }
     }
 
-    /// As it was before it travelled.
-    pub(crate) fn received(self) -> Self {
+    /// As it was before it travelled from this node.
+    pub(crate) fn received(self, from: NodeId) -> Self {
         match self {
+            Answer::Page(keys, next, _) => Answer::Page(keys, next, Receipt::read_by(from)),
+            Answer::Count(count, _) => Answer::Count(count, Receipt::read_by(from)),
+            Answer::Mapped(mapped, next, _) => Answer::Mapped(mapped, next, Receipt::read_by(from)),
             Answer::Said(found, said) => Answer::Found(Found { said, ..*found }),
             answer => answer,
         }

@@ -142,6 +142,16 @@ pub struct Receipt {
 }
 
 impl Receipt {
+    /// Of what one owner has read by itself.
+    pub(crate) fn read_by(owner: NodeId) -> Self {
+        Self { holders: vec![Holder { node: owner, part: Part::Owner, medium: Medium::Memory }] }
+    }
+
+    /// Adds those of another receipt, each node once. O(holders x holders).
+    pub fn add(&mut self, other: &Receipt) {
+        other.holders.iter().for_each(|holder| self.note(*holder));
+    }
+
     /// Those that took part as this.
     pub fn nodes(&self, part: Part) -> impl Iterator<Item = NodeId> + '_ {
         self.holders.iter().filter(move |holder| holder.part == part).map(|holder| holder.node)

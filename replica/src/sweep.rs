@@ -12,6 +12,7 @@ use crate::core::RequestId;
 use crate::id::PartitionId;
 use crate::operation::{Answer, ByteString, Failure, Operation, Request};
 use crate::procedure::Procedures;
+use crate::quorum::Receipt;
 use crate::record::KeyHash;
 pub(crate) use reduced::Reduced;
 
@@ -27,7 +28,7 @@ const RESULT_BYTES: usize = 64 * 1024 * 1024;
 /// A sweep over partitions. A state machine: hand its requests to a core (or a node), and the answers back.
 ///
 /// ```
-/// use replica::{Answer, ByteString, CellKind, Failure, Keys, Mapped, PartitionId, Procedures, Sweep};
+/// use replica::{Answer, ByteString, CellKind, Failure, Keys, Mapped, PartitionId, Procedures, Receipt, Sweep};
 ///
 /// /// How many keys there are, by the first letter of their names.
 /// #[derive(Debug)]
@@ -51,7 +52,7 @@ const RESULT_BYTES: usize = 64 * 1024 * 1024;
 /// let (id, request) = sweep.next_request().expect("there is a partition");
 /// assert!(sweep.next_request().is_none(), "and no more");
 /// // What a core answers to `Event::Client(id, request)`:
-/// let page = Answer::Mapped(vec![(b"a"[..].into(), vec![2].into())], None);
+/// let page = Answer::Mapped(vec![(b"a"[..].into(), vec![2].into())], None, Receipt::default());
 /// sweep.answered(id, page, &Letters)?;
 /// assert!(sweep.is_done());
 /// assert_eq!(sweep.results().next().map(|(name, count)| (&name.0[..], count.0[0])), Some((&b"a"[..], 2)));
@@ -68,6 +69,7 @@ pub struct Sweep {
     /// How often a page may be asked for again.
     again: u32,
     results: Reduced,
+    receipt: Receipt,
 }
 
 impl Sweep {
@@ -75,7 +77,17 @@ impl Sweep {
     pub fn new(job: impl Into<ByteString>, partitions: impl IntoIterator<Item = PartitionId>) -> Self {
         let waiting: VecDeque<_> = partitions.into_iter().map(|partition| (partition, KeyHash(0))).collect();
         let (asked, results) = (BTreeMap::new(), Reduced::default());
-        Self { job: job.into(), partitions: waiting.len(), done: 0, waiting, asked, next: 0, again: AGAIN, results }
+        Self {
+            job: job.into(),
+            partitions: waiting.len(),
+            done: 0,
+            waiting,
+            asked,
+            next: 0,
+            again: AGAIN,
+            results,
+            receipt: Receipt::default(),
+        }
     }
 
     /// The next page to ask for; nothing if enough are asked for, or none is left.
@@ -99,7 +111,10 @@ impl Sweep {
     pub fn answered(&mut self, id: RequestId, answer: Answer, procedures: &dyn Procedures) -> Result<(), Failure> {
         let Some((partition, from)) = self.asked.remove(&id) else { return Ok(()) };
         let (page, next) = match answer {
-            Answer::Mapped(page, next) => (page, next),
+            Answer::Mapped(page, next, receipt) => {
+                self.receipt.add(&receipt);
+                (page, next)
+            }
             Answer::Failed(Failure::NotAnOwner | Failure::NoQuorum { .. }) if self.again > 0 => {
                 self.again -= 1;
                 self.waiting.push_back((partition, from));
@@ -133,6 +148,12 @@ impl Sweep {
     #[must_use]
     pub fn progress(&self) -> (usize, usize) {
         (self.done, self.partitions)
+    }
+
+    /// The owners that have answered so far.
+    #[must_use]
+    pub fn receipt(&self) -> &Receipt {
+        &self.receipt
     }
 
     /// What it has come to so far, by name.

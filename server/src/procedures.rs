@@ -7,8 +7,8 @@ use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
 use replica::{
-    Answer, ByteString, CellId, CellKind, Failure, Found, Keys, Mapped, Observed, Operation, Procedures, Read, Request,
-    Write, Written,
+    Answer, ByteString, CellId, CellKind, Failure, Found, Keys, Mapped, Observed, Operation, Procedures, Read, Receipt,
+    Request, Write, Written,
 };
 use serde::{Deserialize, Serialize};
 use serde_bytes::Bytes;
@@ -360,9 +360,9 @@ pub(crate) fn answer(request: &Request, keys: &mut Keys<'_, '_>, node: &Arc<Node
         Operation::Write(write) => keys.write(&request.key, write).map(Answer::Written),
         Operation::Scan { from, count_keys, conflicts_only } => {
             let page = keys.page(*from, *count_keys, *conflicts_only);
-            page.map(|(keys, next)| Answer::Page(keys, next)).map_err(Failure::Store)
+            page.map(|(keys, next)| Answer::Page(keys, next, Receipt::default())).map_err(Failure::Store)
         }
-        Operation::Count => Ok(Answer::Count(keys.count())),
+        Operation::Count => Ok(Answer::Count(keys.count(), Receipt::default())),
         _ => Err(Failure::NotOfOneKey),
     };
     match answer {

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Instant;
 
-use replica::{ByteString, Context, QuorumKind};
+use replica::{ByteString, Context, QuorumKind, Receipt};
 use serde::{Deserialize, Serialize};
 
 use crate::acl::User;
@@ -74,6 +74,8 @@ pub struct Session {
     pub protocol: Protocol,
     /// How many must take part in its requests, as far as it has chosen.
     pub quorums: Quorums,
+    /// Where its command notes who has looked through partitions for it, if a receipt is asked for.
+    pub coverage: Option<Coverage>,
     /// Its channels and patterns.
     pub follows: BTreeMap<Topic, BTreeSet<Vec<u8>>>,
     /// Where its messages go.
@@ -99,6 +101,9 @@ pub struct Session {
     /// Which of its commands are answered.
     pub replies: Replies,
 }
+
+/// The owners that have looked through partitions for one command: one receipt, however many partitions there were.
+pub type Coverage = Rc<RefCell<Receipt>>;
 
 /// Which commands of a connection are answered (CLIENT REPLY).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -228,6 +233,7 @@ impl Session {
             is_authenticated: true,
             protocol: Protocol::Resp2,
             quorums: Quorums::default(),
+            coverage: None,
             follows: BTreeMap::new(),
             subscriber,
             seen: None,

@@ -107,14 +107,14 @@ fn operations() -> Vec<(&'static str, Operation, Answer)> {
         (
             "scan",
             Operation::Scan { from: KeyHash::default(), count_keys: 9, conflicts_only: true },
-            Answer::Page(vec![(bytes(), CellKind::Item)], Some(KeyHash::default())),
+            Answer::Page(vec![(bytes(), CellKind::Item)], Some(KeyHash::default()), Receipt::default()),
         ),
-        ("count", Operation::Count, Answer::Count(7)),
+        ("count", Operation::Count, Answer::Count(7, Receipt::default())),
         ("entropy", Operation::Entropy, Answer::Entropy(vec![entropy])),
         (
             "map",
             Operation::Map { job: bytes(), from: KeyHash::default(), count_keys: 9 },
-            Answer::Mapped(vec![(bytes(), bytes())], None),
+            Answer::Mapped(vec![(bytes(), bytes())], None, Receipt::default()),
         ),
     ]
 }
@@ -274,6 +274,7 @@ fn frames() -> Vec<(&'static str, PeerFrame)> {
         ("publish", PeerFrame::Publish(Topic::Channel, bytes(), bytes())),
         ("faults", PeerFrame::Faults(1, Faults { cut: [node(2)].into(), delay_ms: 5, drop_percent: 10 })),
         ("faults-set", PeerFrame::FaultsSet(1)),
+        ("forwarded-by", core(Message::ForwardedBy(node(2), ticket, partition, Answer::Count(7, Receipt::default())))),
     ]);
     frames
 }

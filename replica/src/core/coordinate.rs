@@ -277,11 +277,13 @@ impl Core {
     ) {
         let origin = Origin::Node(from, ticket, request.partition);
         let partition = request.partition;
+        let follows_writes = matches!(request.operation, Operation::Write(_) | Operation::Read(_));
         let coordinates = self.view.as_ref().is_some_and(|view| {
             view.replicas(partition).serving.contains(&self.me.node)
-                || (view.coordinator(partition).is_none() && view.stand_ins(partition).contains(&self.me.node))
+                || (follows_writes
+                    && view.coordinator(partition).is_none()
+                    && view.stand_ins(partition).contains(&self.me.node))
         });
-        let follows_writes = matches!(request.operation, Operation::Write(_) | Operation::Read(_));
         if let Some(to) = self.coordinates_instead(&request) {
             // Two that see the owners in another order do not pass it to and fro for long.
             request.timeout_ms = u32::try_from(self.timeout_ms(&request) * 3 / 4).ok();
@@ -294,7 +296,7 @@ impl Core {
         }
     }
 
-    pub(super) fn on_forwarded(&mut self, step: &mut Step<'_>, ticket: Ticket, answer: Answer) {
+    pub(super) fn on_forwarded(&mut self, step: &mut Step<'_>, by: NodeId, ticket: Ticket, answer: Answer) {
         let Some(pending) = self.pending.remove(&ticket) else { return };
         let next = match &pending.what {
             Awaited::Forwarded { to, read: Some(_), .. } if matches!(answer, Answer::Failed(Failure::NotAnOwner)) => {
@@ -307,7 +309,7 @@ impl Core {
                 let request = in_time_left(step, *request, pending.deadline_ms);
                 self.forward(step, pending.origin, next, request);
             }
-            _ => step.out.push(pending.origin.answer(answer.received())),
+            _ => step.out.push(pending.origin.relay(by, answer.received(by))),
         }
     }
 
@@ -373,7 +375,9 @@ impl Core {
                 let now_ms = step.now.wall_ms;
                 let page =
                     self.on_partition(step, partition, |p, txn| p.page(txn, from, count_keys, conflicts_only, now_ms));
-                let page = page.map(|(keys, next)| Answer::Page(keys, next)).map_err(Failure::from);
+                let page = page
+                    .map(|(keys, next)| Answer::Page(keys, next, Receipt::read_by(self.me.node)))
+                    .map_err(Failure::from);
                 self.answer_with(step, origin, request, page);
             }
             Operation::Map { ref job, from, count_keys } => {
@@ -381,12 +385,13 @@ impl Core {
                 let page = self.on_partition(step, partition, |p, txn| {
                     p.map_page(txn, (from, count_keys), &job.0, procedures.as_ref(), moment)
                 });
-                self.answer_with(step, origin, request, page.map(|(mapped, next)| Answer::Mapped(mapped, next)));
+                let page = page.map(|(mapped, next)| Answer::Mapped(mapped, next, Receipt::read_by(self.me.node)));
+                self.answer_with(step, origin, request, page);
             }
             Operation::Entropy => step.out.push(origin.answer(Answer::Entropy(self.entropy(partition)))),
             Operation::Count => {
                 let count = self.partitions[usize::from(partition.number())].as_ref().map_or(0, |p| p.live_keys());
-                step.out.push(origin.answer(Answer::Count(count)));
+                step.out.push(origin.answer(Answer::Count(count, Receipt::read_by(self.me.node))));
             }
             Operation::Weigh => {
                 let slot = self.partitions[usize::from(partition.number())].as_ref();

@@ -84,6 +84,7 @@ impl Message {
             }
             // What only a client is told changes nothing here.
             Message::Forwarded(..)
+            | Message::ForwardedBy(..)
             | Message::Inspected(..)
             | Message::DeltaHeld(..)
             | Message::HeldUnder(..)

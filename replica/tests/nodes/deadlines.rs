@@ -168,6 +168,6 @@ fn a_scan_does_not_show_what_has_ended() {
     nodes.pass_time(60);
     let scan = Operation::Scan { from: replica::KeyHash(0), count_keys: 100, conflicts_only: false };
     let answers = nodes.ask(0, request("", scan));
-    let Answer::Page(keys, None) = &answers[0].1 else { panic!("{answers:?}") };
+    let Answer::Page(keys, None, _) = &answers[0].1 else { panic!("{answers:?}") };
     assert_eq!(keys.iter().map(|(key, _)| key.0.as_slice()).collect::<Vec<_>>(), [b"stays"]);
 }

@@ -63,7 +63,7 @@ fn one_that_is_being_filled_leaves_writes_to_the_next_owner() {
 fn a_walk_that_is_passed_on_misses_nothing() {
     let mut nodes = with_a_first_owner_that_is_filled(4);
     let answers = nodes.ask(3, request("", Operation::Count));
-    assert!(matches!(answers[..], [(_, Answer::Count(1))]), "{answers:?}");
+    assert!(matches!(answers[..], [(_, Answer::Count(1, _))]), "{answers:?}");
 }
 
 /// One flipped bit on the disk of the first owner, and the key could neither be read nor written, though two others had
@@ -360,6 +360,19 @@ fn keys_are_counted_where_every_answered_write_is_known() {
     assert!(matches!(&nodes.ask(0, set("v"))[..], [(_, Answer::Written(_))]));
     nodes.up_unseen(&[0, 1, 2]);
     let count = |nodes: &mut Nodes, quorum| nodes.ask(1, Request { quorum, ..request("", Operation::Count) });
-    assert!(matches!(&count(&mut nodes, Quorum::default())[..], [(_, Answer::Count(1))]));
-    assert!(matches!(&count(&mut nodes, Quorum::of(1))[..], [(_, Answer::Count(0))]), "one is enough: itself");
+    assert!(matches!(&count(&mut nodes, Quorum::default())[..], [(_, Answer::Count(1, _))]));
+    assert!(matches!(&count(&mut nodes, Quorum::of(1))[..], [(_, Answer::Count(0, _))]), "one is enough: itself");
+}
+
+#[test]
+fn the_receipt_of_a_scan_names_the_owner_that_has_looked_also_in_place_of_another() {
+    let mut nodes = Nodes::new(3, Settings::default());
+    nodes.ask(0, request("cart", Operation::Write(Write::Set(b"milk".to_vec()))));
+    let looked = |nodes: &mut Nodes| {
+        let scan = Operation::Scan { from: replica::KeyHash(0), count_keys: 9, conflicts_only: false };
+        nodes.ask(2, request("", scan))[0].1.covered_by().expect("a page").holders[0].node
+    };
+    assert_eq!(looked(&mut nodes), nodes.id(0));
+    assert_eq!(nodes.tamper(0, b'K', b"cart", Some(replica::DAMAGED)), 1);
+    assert_eq!(looked(&mut nodes), nodes.id(1));
 }

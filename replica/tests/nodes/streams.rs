@@ -109,7 +109,7 @@ fn what_one_owner_cannot_read_is_listed_by_the_next() {
     let mut three = filled(u64::MAX);
     assert!(three.tamper(0, b'K', b"key7", Some(DAMAGED)) > 0);
     let scan = Operation::Scan { from: replica::KeyHash(0), count_keys: 1_000, conflicts_only: false };
-    let [(_, Answer::Page(keys, None))] = &three.ask(0, request("", scan))[..] else { panic!("no page") };
+    let [(_, Answer::Page(keys, None, _))] = &three.ask(0, request("", scan))[..] else { panic!("no page") };
     assert_eq!(keys.len(), 500);
 }
 

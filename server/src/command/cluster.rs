@@ -221,7 +221,7 @@ fn keys_in(slot: u16, arguments: &Arguments<'_>, session: &Session, node: &Node)
     let partition = if node.slots.are_one() { node.slots.partition_of(b"") } else { PartitionId::of_slot(slot) };
     let scan = replica::Request { partition, ..request(session, node, b"", all) };
     Step::ask_one(scan, move |answer, node| match answer {
-        replica::Answer::Page(keys, _) => {
+        replica::Answer::Page(keys, ..) => {
             let own = keys.into_iter().map(|(key, _)| key.0).filter(|key| redis_protocol::redis_keyslot(key) == slot);
             match most {
                 None => Reply::count(own.count()).into(),

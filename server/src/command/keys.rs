@@ -90,7 +90,7 @@ fn dbsize(_: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
 
 /// The sum of counts.
 pub(super) fn counted(answers: &[Answer]) -> u64 {
-    answers.iter().map(|answer| if let Answer::Count(count) = answer { *count } else { 0 }).sum()
+    answers.iter().map(|answer| if let Answer::Count(count, _) = answer { *count } else { 0 }).sum()
 }
 
 fn keys_like(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
@@ -101,7 +101,7 @@ fn keys_like(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>)
             return refused;
         }
         let pages =
-            answers.into_iter().flat_map(|answer| if let Answer::Page(keys, _) = answer { keys } else { Vec::new() });
+            answers.into_iter().flat_map(|answer| if let Answer::Page(keys, ..) = answer { keys } else { Vec::new() });
         Reply::array(pages.filter(|(key, _)| glob::matches(&pattern, &key.0)).map(|(key, _)| key.0))
     })
 }
@@ -147,7 +147,7 @@ fn some_key(mut counts: Vec<(PartitionId, u64)>, template: Request) -> Step {
                 return refused.into();
             }
             let pages =
-                answers.iter().filter_map(|answer| if let Answer::Page(keys, _) = answer { Some(keys) } else { None });
+                answers.iter().filter_map(|answer| if let Answer::Page(keys, ..) = answer { Some(keys) } else { None });
             match pages.into_iter().find(|keys| !keys.is_empty()) {
                 Some(page) => Reply::bulk(page[fastrand::usize(..page.len())].0.0.clone()).into(),
                 None => some_key(counts, template),
@@ -241,7 +241,7 @@ impl Walk {
             Box::new(move |answers, node| {
                 for (partition, answer) in ids.iter().zip(answers) {
                     let (keys, next) = match answer {
-                        Answer::Page(keys, next) => (keys, next),
+                        Answer::Page(keys, next, _) => (keys, next),
                         other => return refusal(&other, node).into(),
                     };
                     self.take(keys);

@@ -43,7 +43,7 @@ fn status(_: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
     requests.extend(everywhere_nearby(session, node, &Operation::Count));
     Step::ask_all(requests, move |answers, node| {
         let (entropy, counts) = answers.split_at(partitions);
-        let count = |answer: &Answer| if let Answer::Count(count) = answer { Some(*count) } else { None };
+        let count = |answer: &Answer| if let Answer::Count(count, _) = answer { Some(*count) } else { None };
         describe(node, &counts.iter().map(count).collect::<Vec<_>>(), &lacks(entropy))
     })
 }

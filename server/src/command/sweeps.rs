@@ -68,7 +68,7 @@ fn map_reduce(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>
 
 /// Others have their turn between its pages, and it ends with its client.
 fn sweep(job: Job, session: &Session, node: &Arc<Node>, finish: impl FnOnce(&Sweep) -> Reply + 'static) -> Step {
-    let (node, timeout_ms) = (Arc::clone(node), session.quorums.timeout_ms);
+    let (node, timeout_ms, coverage) = (Arc::clone(node), session.quorums.timeout_ms, session.coverage.clone());
     Step::Wait(Box::pin(async move {
         let swept = node.carry_out(&job, |_| {});
         let swept = match timeout_ms {
@@ -79,7 +79,12 @@ fn sweep(job: Job, session: &Session, node: &Arc<Node>, finish: impl FnOnce(&Swe
             },
         };
         match swept {
-            Ok(sweep) => finish(&sweep),
+            Ok(sweep) => {
+                if let Some(coverage) = coverage {
+                    coverage.borrow_mut().add(sweep.receipt());
+                }
+                finish(&sweep)
+            }
             Err(why) => refusal(&Answer::Failed(why), &node),
         }
     }))

@@ -8,7 +8,7 @@ use crate::command::{Arguments, Command, IN_TURN, KeyPlaces, NO_KEYS, here, run_
 use crate::gather::Step;
 use crate::node::Node;
 use crate::resp::{Reply, parse_integer};
-use crate::session::{Quorums, Session};
+use crate::session::{Coverage, Quorums, Session};
 
 pub(super) static COMMANDS: &[Command] = &[
     here(
@@ -105,9 +105,14 @@ fn with(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> S
     }
     let before = session.quorums;
     session.quorums = quorums.or(before);
+    session.coverage = receipt.then(Coverage::default);
+    let coverage = session.coverage.clone();
     let step = run_unseen(&arguments.after(inner), session, node);
-    session.quorums = before;
-    if receipt { with_receipt(step, Vec::new()) } else { step }
+    (session.quorums, session.coverage) = (before, None);
+    match coverage {
+        Some(coverage) => Receipts { of_keys: Vec::new(), coverage, node: Arc::clone(node) }.beside(step),
+        None => step,
+    }
 }
 
 /// The session is of the connection; its text lets another one go on with it.
@@ -133,40 +138,52 @@ fn keep_session(arguments: &Arguments<'_>, session: &mut Session, _: &Arc<Node>)
     }
 }
 
-/// The same step, with a second reply that says who took part in each request that was made on the way - but for those
-/// of a command that waits, while it does. An error stays one, without it: clients would take it for success.
-fn with_receipt(step: Step, mut receipts: Vec<Reply>) -> Step {
-    match step {
-        Step::Ask(requests, finish) => {
-            let only_looks = requests.iter().all(|asked| matches!(asked.operation, Operation::Read(Read::Summary)));
-            Step::Ask(
-                requests,
-                Box::new(move |answers, node| {
-                    let view = node.view();
-                    let told = answers.iter().filter_map(|answer| match answer {
-                        Answer::Written(written) => Some(describe_receipt(&written.receipt, &view)),
-                        Answer::Found(found) => Some(describe_receipt(&found.receipt, &view)),
-                        _ => None,
-                    });
-                    let told: Vec<Reply> = told.collect();
+/// Who has taken part in the requests of one command so far.
+struct Receipts {
+    of_keys: Vec<Receipt>,
+    coverage: Coverage,
+    node: Arc<Node>,
+}
+
+impl Receipts {
+    /// The same step, with a second reply that says who took part in each request that was made on the way - but for those
+    /// of a blocking command, while it waits.
+    fn beside(mut self, step: Step) -> Step {
+        match step {
+            Step::Ask(requests, finish) => {
+                let only_looks = requests.iter().all(|asked| matches!(asked.operation, Operation::Read(Read::Summary)));
+                let noting = move |answers: Vec<Answer>, node: &Arc<Node>| {
+                    let before = self.of_keys.len();
+                    answers.iter().for_each(|answer| self.note(answer));
                     let next = finish(answers, node);
                     // Who was asked only so that a write could be decided has no part in it.
-                    if !(only_looks && matches!(next, Step::Ask(..))) {
-                        receipts.extend(told);
+                    if only_looks && matches!(next, Step::Ask(..)) {
+                        self.of_keys.truncate(before);
                     }
-                    with_receipt(next, receipts)
-                }),
-            )
-        }
-        Step::Reply(Reply::Error(why)) => Reply::Error(why).into(),
-        Step::Reply(reply) => Reply::Array(vec![reply, Reply::Array(receipts)]).into(),
-        Step::Wait(future) => Step::Wait(Box::pin(async move {
-            match future.await {
-                Reply::Error(why) => Reply::Error(why),
-                reply => Reply::Array(vec![reply, Reply::Array(receipts)]),
+                    self.beside(next)
+                };
+                Step::Ask(requests, Box::new(noting))
             }
-        })),
-        other => other,
+            last => last.map_reply(|reply| self.behind(reply)),
+        }
+    }
+
+    fn note(&mut self, answer: &Answer) {
+        match answer {
+            Answer::Written(written) => self.of_keys.push(written.receipt.clone()),
+            Answer::Found(found) => self.of_keys.push(found.receipt.clone()),
+            other => other.covered_by().into_iter().for_each(|receipt| self.coverage.borrow_mut().add(receipt)),
+        }
+    }
+
+    /// An error stays one, without them: clients would take it for success.
+    fn behind(self, reply: Reply) -> Reply {
+        if matches!(reply, Reply::Error(_)) {
+            return reply;
+        }
+        let (view, coverage) = (self.node.view(), Some(self.coverage.take()).filter(|it| !it.holders.is_empty()));
+        let receipts = self.of_keys.iter().chain(&coverage).map(|receipt| describe_receipt(receipt, &view));
+        Reply::Array(vec![reply, Reply::Array(receipts.collect())])
     }
 }
 

@@ -83,3 +83,23 @@ fn others_have_their_turn_and_a_sweep_ends_with_its_client() {
     }
     assert!(last < before + KEYS, "{last}: it went on to the end");
 }
+
+#[test]
+fn a_receipt_names_each_owner_that_has_looked_once() {
+    let data = tempfile::tempdir().expect("a directory");
+    let [a, _b, mut c] = three_nodes(data.path());
+    let mut client = a.client();
+    let mut names = |wanted: &[&str]| {
+        for command in ["DBSIZE", "KEYS *", "SCAN 0 COUNT 10000", "DOT.COUNT"] {
+            client.until(&format!("DOT.WITH RECEIPT {command}"), |reply| {
+                let owners = reply.lines().skip_while(|line| *line != "owners").skip(1);
+                let mut owners: Vec<&str> = owners.filter(|line| !["stand-ins", "on-disk"].contains(line)).collect();
+                owners.sort_unstable();
+                owners == wanted
+            });
+        }
+    };
+    names(&["a", "b", "c"]);
+    c.kill();
+    names(&["a", "b"]);
+}

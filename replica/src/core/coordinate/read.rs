@@ -58,8 +58,7 @@ impl Core {
             slot.show();
         }
         let found = slot.read(&Txn::new(store, Edits::new()), &request.key, read);
-        let own = Holder { node: self.me.node, part: Part::Owner, medium: Medium::Memory };
-        let receipt = Receipt { holders: vec![own] };
+        let receipt = Receipt::read_by(self.me.node);
         Some(match found {
             Ok(found) => Answer::Found(Found { receipt, ..found }.at(now.wall_ms)),
             Err(error) => Answer::Failed(Failure::Store(error)),
