@@ -18,7 +18,7 @@ use clap::ValueEnum;
 use quick_cache::unsync::DefaultLifecycle;
 use replica::{Batch, BatchSeq, DAMAGED, Store, StoreError, Visit, merge_scan, prefix_end};
 
-use crate::engine::{Engine, EngineError, KeyRange, Sync};
+use crate::engine::{Engine, EngineError, KeyRange, Pace, Sync};
 use crate::error::Error;
 use crate::latency::Histogram;
 
@@ -143,6 +143,11 @@ impl Disk {
     /// Has it met damage that is mended at the next start?
     pub(crate) fn has_met_damage(&self) -> bool {
         self.records.has_met_damage()
+    }
+
+    /// See [`Engine::scrub`].
+    pub(crate) fn scrub(&self, pace: &mut Pace<'_>) -> Result<(), EngineError> {
+        self.records.scrub(pace)
     }
 
     fn send(&self, job: Job) {

@@ -148,6 +148,9 @@ pub type VisitRecord<'a> = dyn FnMut(&[u8], &[u8]) -> ControlFlow<()> + 'a;
 /// Records to put, or to remove where there is no value; each key once.
 pub type Edits<'a> = dyn Iterator<Item = (&'a [u8], Option<&'a [u8]>)> + 'a;
 
+/// Called with how many bytes were read since the last call; it waits, if reading is to be slower.
+pub type Pace<'a> = dyn FnMut(usize) + 'a;
+
 /// From one key to another.
 pub type KeyRange<'a> = (Bound<&'a [u8]>, Bound<&'a [u8]>);
 
@@ -206,6 +209,15 @@ pub trait Engine: Send + std::marker::Sync {
     /// How many records it says it has, if it counts them.
     fn count(&self) -> Option<u64> {
         None
+    }
+
+    /// Reads from its files what no look at a record reads there while it is open, as it has that in memory too: the next
+    /// opening depends on it. Others may write meanwhile, also while `pace` waits.
+    ///
+    /// # Errors
+    /// [`EngineError::Damaged`] if it is not what was written.
+    fn scrub(&self, _pace: &mut Pace<'_>) -> Result<(), EngineError> {
+        Ok(())
     }
 
     /// Has it met damage that is mended when it is opened next?

@@ -45,7 +45,7 @@ use crate::place::advertised;
 use crate::pubsub::{PubSub, Topic};
 use crate::recovery;
 use crate::scripts::Scripts;
-use crate::scrubs::Scrubs;
+use crate::scrubs::{Scrubs, scrub_files};
 use crate::signals::Signals;
 use crate::slots::{self, Slots};
 use crate::slow_log::SlowLog;
@@ -547,6 +547,7 @@ impl Node {
         node.keep_members();
         node.keep_decisions();
         recovery::keep_nameplate(&node, is_refilled)?;
+        scrub_files(Arc::clone(&node))?;
         let plain_pages = pages.map(|listener| Door { listener, by_tls: false });
         let secret_pages = secret_pages.map(|listener| Door { listener, by_tls: true });
         let opens = http::start(&node, plain_pages.into_iter().chain(secret_pages).collect())?;

@@ -6,7 +6,7 @@ use std::sync::{Mutex, PoisonError};
 
 use super::ledger::{Entry, Ledger};
 use super::note::{NOTE, Note};
-use super::{EVERYTHING, Edits, Engine, EngineError, KeyRange, Sync, VisitRecord, envelope, is_full};
+use super::{EVERYTHING, Edits, Engine, EngineError, KeyRange, Pace, Sync, VisitRecord, envelope, is_full};
 
 /// How much room is made for the records of a batch to begin with.
 const BATCH_BYTES: usize = 64 * 1024;
@@ -148,6 +148,10 @@ impl Engine for Checked {
 
     fn wants_syncs(&self) -> bool {
         self.raw.wants_syncs()
+    }
+
+    fn scrub(&self, pace: &mut Pace<'_>) -> Result<(), EngineError> {
+        self.raw.scrub(pace).map_err(|error| self.noted(error))
     }
 
     fn has_met_damage(&self) -> bool {

@@ -21,11 +21,13 @@ use replica::merge_scan;
 use super::journal::Journals;
 use super::journal::ahead::{Ahead, most_bytes};
 use super::journal::format::BATCH_BYTES;
+use super::journal::scrub::scrub;
 use super::ledger::Entry;
 use super::manifest::Manifest;
+use super::note::{NOTE, Note};
 use super::recent::{GROUPS, Overdue, Recent, Word, is_group, is_recent, oldest_of};
 use super::rescue::KEYSPACE;
-use super::{Edits, Engine, EngineError, KeyRange, Sync, VisitRecord, gone, is_of_the_system};
+use super::{Edits, Engine, EngineError, KeyRange, Pace, Sync, VisitRecord, gone, is_of_the_system};
 
 /// What the tree has in memory before it goes into a table; while that is written there is as much again.
 /// A third of it makes writes that wait for the disk a sixth quicker, as less is searched; and three nodes a fifteenth
@@ -269,6 +271,15 @@ impl Engine for Fjall {
 
     fn wants_syncs(&self) -> bool {
         false
+    }
+
+    fn scrub(&self, pace: &mut Pace<'_>) -> Result<(), EngineError> {
+        let mut read = || match self.get(NOTE)?.and_then(|record| Note::unseal(&record)) {
+            Some(last) => scrub(&self.folder, &last, pace),
+            None => Ok(()),
+        };
+        // If the journal of the last batch has gone, the first one that is met may be in the writing. Damage stays.
+        read().or_else(|_| read())
     }
 
     fn next_place(&self) -> u64 {

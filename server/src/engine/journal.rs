@@ -11,6 +11,7 @@
 
 pub(super) mod ahead;
 pub(super) mod format;
+pub(super) mod scrub;
 
 use std::collections::BTreeMap;
 use std::ops::Range;

@@ -3,6 +3,8 @@
 //! redb looks at those only after a crash: a changed page of keys would lead past records as if they were not there. So
 //! it is told to look at every page whenever the file is opened, which reads all of it.
 
+mod pages;
+
 use std::cell::Cell;
 use std::fs::File;
 use std::os::unix::fs::FileExt as _;
@@ -14,7 +16,8 @@ use redb::{
     ReadableTableMetadata as _, StorageError, TableDefinition,
 };
 
-use super::{Edits, Engine, EngineError, KeyRange, Sync, VisitRecord, is_of_the_system};
+use super::{Edits, Engine, EngineError, KeyRange, Pace, Sync, VisitRecord, is_of_the_system};
+use pages::Pages;
 
 const RECORDS: TableDefinition<'_, &[u8], &[u8]> = TableDefinition::new("records");
 /// What of the file may be held in memory.
@@ -22,6 +25,8 @@ const CACHE_BYTES: usize = 64 * 1024 * 1024;
 
 pub(super) struct Redb<D = Database> {
     database: D,
+    /// Not of a damaged file.
+    pages: Option<Pages>,
 }
 
 /// Where the file is below its folder.
@@ -59,7 +64,10 @@ impl Redb {
         std::fs::create_dir_all(folder)?;
         let mut builder = Database::builder();
         builder.set_cache_size(CACHE_BYTES).set_check_integrity_on_open(true);
-        let engine = Self { database: builder.create(file(folder)).map_err(opening)? };
+        let file = File::options().read(true).write(true).create(true).truncate(false).open(file(folder))?;
+        let pages = Pages::new(file).map_err(opening)?;
+        let database = builder.create_with_backend(pages.clone()).map_err(opening)?;
+        let engine = Self { database, pages: Some(pages) };
         // So that there is a table to read.
         engine.write(&mut std::iter::empty(), Sync::Disk)?;
         Ok(engine)
@@ -139,6 +147,10 @@ impl Engine for Redb {
         self.commit(&mut std::iter::empty(), Durability::Immediate)
     }
 
+    fn scrub(&self, pace: &mut Pace<'_>) -> Result<(), EngineError> {
+        self.pages.as_ref().map_or(Ok(()), |pages| pages.scrub(pace))
+    }
+
     /// Until then the file grows, and nothing of it survives even the end of the process.
     fn wants_syncs(&self) -> bool {
         true
@@ -162,7 +174,7 @@ impl Redb<ReadOnlyDatabase> {
         let mut builder = Database::builder();
         // In this mode a reader trusts the last commit, and needs nothing else of the file.
         builder.set_cache_size(CACHE_BYTES).set_concurrency_mode(ConcurrencyMode::SingleWriter);
-        bearing_panics(|| Ok(Self { database: builder.open_read_only(path).map_err(opening)? }))
+        bearing_panics(|| Ok(Self { database: builder.open_read_only(path).map_err(opening)?, pages: None }))
     }
 }
 

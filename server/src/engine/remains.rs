@@ -71,6 +71,16 @@ fn item_at(bytes: &[u8], at: usize) -> Option<Item<'_>> {
     Some(Item { key, what, end: reader.at })
 }
 
+/// The key of the item that begins there, also if its value is cut off.
+fn key_at(bytes: &[u8], at: usize) -> Option<&[u8]> {
+    let mut reader = Reader { bytes, at };
+    reader.tag(ITEM)?;
+    reader.take(2 + 8)?;
+    let key_bytes = reader.len(2)?;
+    reader.take(4 + 4)?;
+    reader.take(key_bytes)
+}
+
 /// Does an item begin there, or the end of a batch?
 fn is_followed(stretch: &[u8], at: usize) -> bool {
     is_tail(stretch, at) || item_at(stretch, at).is_some_and(|item| !matches!(item.what, What::Unclear))
@@ -125,6 +135,7 @@ impl<'b> Remains<'b> {
                         is_in_step = is_followed(stretch, end);
                         at = if is_in_step { end } else { at };
                     } else {
+                        remains.lost.extend(key_at(stretch, from).filter(|_| is_in_step).map(<[u8]>::to_vec));
                         is_in_step = false;
                     }
                     remains.lost_bytes += at - from;

@@ -227,3 +227,28 @@ fn copy_cutting(from: &Path, to: &Path, cut: u64) -> std::io::Result<()> {
     let journal = std::fs::File::options().write(true).open(journal)?;
     journal.set_len(journal.metadata()?.len().saturating_sub(cut))
 }
+
+/// So much is written that fjall begins new journals and removes old ones, and redb uses its pages again.
+#[test]
+fn a_scrub_takes_nothing_for_damage_that_is_written_meanwhile() {
+    for kind in ON_DISK {
+        let folder = tempfile::tempdir().unwrap();
+        let engine = opened(kind, folder.path());
+        let mut read_bytes = 0;
+        std::thread::scope(|threads| {
+            let writing = threads.spawn(|| {
+                let mut random = fastrand::Rng::with_seed(1);
+                for n in 0..800 {
+                    let mut value = vec![0; random.usize(..400_000)];
+                    random.fill(&mut value);
+                    let batch: Batch = [(key(random.u8(..)), Some(value))].into_iter().collect();
+                    write(engine.as_ref(), &batch, if n % 20 == 0 { Sync::Disk } else { Sync::Later });
+                }
+            });
+            while !writing.is_finished() {
+                assert_eq!(engine.scrub(&mut |bytes| read_bytes += bytes), Ok(()), "{kind:?}");
+            }
+        });
+        assert!(read_bytes > 0 && !engine.has_met_damage(), "{kind:?}");
+    }
+}

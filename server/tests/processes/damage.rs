@@ -5,12 +5,13 @@
 use std::collections::BTreeSet;
 use std::fs;
 use std::ops::{Bound, ControlFlow};
+use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use server::engine::{EngineKind, Sync, open};
 
-use crate::support::{Process, three_nodes};
+use crate::support::{Process, dotted, refused, said, three_nodes};
 
 /// The file that holds the records that were written last.
 fn records_file(data: &Path, engine: &str) -> PathBuf {
@@ -32,9 +33,12 @@ fn damage(file: &Path, words: &[&str]) -> Vec<u8> {
         let found = (0..bytes.len() - word.len()).rev().filter(|at| bytes[*at..].starts_with(word.as_bytes()));
         let found: Vec<usize> = found.take(if is_journal { 1 } else { usize::MAX }).collect();
         assert!(!found.is_empty(), "{word} is there");
-        found.into_iter().for_each(|at| bytes[at] ^= 0x10);
+        for at in found {
+            bytes[at] ^= 0x10;
+            // In place: its node may be running.
+            fs::File::options().write(true).open(file).unwrap().write_all_at(&bytes[at..=at], at as u64).unwrap();
+        }
     }
-    fs::write(file, &bytes).unwrap();
     bytes
 }
 
@@ -334,4 +338,34 @@ fn what_a_running_node_finds_damaged_is_read_from_the_others_and_mended_when_it_
     for n in 0..200 {
         assert_eq!(own.run(&format!("DOT.WITH R 1 GET key{n}")), value(n));
     }
+}
+
+/// The story: a scrub read what the engines had in memory, and said that all was well with files that would not open again.
+#[test]
+fn a_scrub_finds_damage_to_what_a_running_node_has_in_memory() {
+    for engine in ["fjall", "redb"] {
+        let folder = tempfile::tempdir().unwrap();
+        let node = Process::serve(folder.path(), &["--engine", engine]);
+        for n in 0..20 {
+            assert_eq!(node.client().run(&format!("SET key{n} value-{n}-")), "OK");
+        }
+        let scrub = || dotted(&["scrub", "--wait", "--node", &node.address]);
+        said(&scrub());
+        damage(&records_file(folder.path(), engine), &["value-7-"]);
+        assert!(refused(&scrub()).contains("damaged records were met"), "{engine}");
+        assert_eq!(node.client().run("GET key7"), "value-7-", "{engine}: it can still be saved");
+    }
+}
+
+/// The story: of a journal that ended within its last value the log said how many bytes were lost, and not of which key.
+#[test]
+fn a_key_whose_value_is_cut_off_is_named() {
+    let folder = tempfile::tempdir().unwrap();
+    let mut node = Process::serve(folder.path(), &[]);
+    assert_eq!(node.client().run("SET cart milk-and-bread"), "OK");
+    node.kill();
+    let journal = records_file(folder.path(), "fjall");
+    let bytes = fs::read(&journal).unwrap();
+    fs::write(&journal, &bytes[..bytes.windows(5).position(|word| word == b"-and-").unwrap()]).unwrap();
+    Process::serve(folder.path(), &[]).until_logged("keys that have lost something: cart");
 }

@@ -1,0 +1,87 @@
+//! The journals of a store that is in use, read piece by piece. fjall has all of them in memory as well, and reads them
+//! only when it is opened: without this, damage would lie there until all owners are restarted, perhaps at once.
+//!
+//! Only batches are judged that were written before the scrub began. Behind them anything may be in the writing.
+
+use std::fs::File;
+use std::io::{ErrorKind, Read as _};
+use std::path::Path;
+
+use super::format::{Batch, batch_at};
+use super::{journals_in, used_bytes};
+use crate::engine::note::Note;
+use crate::engine::{EngineError, Pace};
+
+/// What is read at once, unless a batch is longer.
+const PIECE_BYTES: usize = 256 * 1024;
+
+/// Reads every batch that is still in a journal, up to the one of this note.
+///
+/// # Errors
+/// [`EngineError::Damaged`] if one is not whole, out of its order, or missing.
+pub(in crate::engine) fn scrub(folder: &Path, last: &Note, pace: &mut Pace<'_>) -> Result<(), EngineError> {
+    let mut before: Option<Batch> = None;
+    for file in open_all(folder)? {
+        let mut journal = Batches { file, unread: Vec::new(), at: 0 };
+        while let Some(batch) = journal.next(last.store, pace)? {
+            let follows =
+                |before: &Batch| before.note.number + 1 == batch.note.number && before.seqno < batch.note.place;
+            if batch.seqno < batch.note.place || !before.as_ref().is_none_or(follows) {
+                return Err(damaged_behind(before));
+            }
+            if batch.note.number >= last.number {
+                return Ok(());
+            }
+            before = Some(batch);
+        }
+        if used_bytes(&journal.unread) > 0 {
+            return Err(damaged_behind(before));
+        }
+    }
+    // Where there is none, all are in tables.
+    if before.is_some() { Err(damaged_behind(before)) } else { Ok(()) }
+}
+
+fn damaged_behind(whole: Option<Batch>) -> EngineError {
+    let which = whole.map_or("the first batch".to_owned(), |whole| format!("batch {}", whole.note.number + 1));
+    EngineError::Damaged(format!("{which} of the journal cannot be read"))
+}
+
+/// The journals in their order, with none left out between them: fjall removes the oldest when it likes.
+fn open_all(folder: &Path) -> Result<Vec<File>, EngineError> {
+    let mut files = Vec::new();
+    for (_, path) in journals_in(folder)?.into_iter().rev() {
+        match File::open(path) {
+            Err(why) if why.kind() == ErrorKind::NotFound => break,
+            file => files.insert(0, file?),
+        }
+    }
+    Ok(files)
+}
+
+/// The whole batches with which a journal begins.
+struct Batches {
+    file: File,
+    /// From `at` on, what was read of the file and is in no batch so far.
+    unread: Vec<u8>,
+    at: usize,
+}
+
+impl Batches {
+    /// When there is none any more, all the rest of the file is `unread`.
+    fn next(&mut self, store: u64, pace: &mut Pace<'_>) -> Result<Option<Batch>, EngineError> {
+        loop {
+            if let Some(batch) = batch_at(&self.unread, self.at, store) {
+                self.at = batch.end;
+                return Ok(Some(batch));
+            }
+            self.unread.drain(..std::mem::take(&mut self.at));
+            let had = self.unread.len();
+            if self.file.by_ref().take(had.max(PIECE_BYTES) as u64).read_to_end(&mut self.unread)? == 0 {
+                return Ok(None);
+            }
+            // The hole at its end costs the disk nothing.
+            pace(used_bytes(&self.unread[had..]));
+        }
+    }
+}
