@@ -10,13 +10,13 @@ use std::net::SocketAddr;
 use std::pin::pin;
 use std::rc::Rc;
 use std::sync::Arc;
+use std::task::{Poll, Waker};
 use std::time::{Duration, Instant};
 
 use smallvec::SmallVec;
 use socket2::{SockRef, TcpKeepalive};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
-use tokio::sync::Notify;
 use tokio::task::AbortHandle;
 use tokio::time::timeout;
 use tokio_rustls::TlsAcceptor;
@@ -72,7 +72,9 @@ pub struct Outbox {
     reply_bytes: Cell<usize>,
     slots: RefCell<VecDeque<Option<Vec<u8>>>>,
     first: Cell<u64>,
-    wake: Notify,
+    /// Has anything happened since the connection last took what was ready? And who waits for that.
+    has_news: Cell<bool>,
+    waker: Cell<Option<Waker>>,
     /// The command that all others of the connection wait for.
     waiting: RefCell<Option<AbortHandle>>,
     /// The next command, or the last that has begun, is alone: nothing is under way beside it.
@@ -87,7 +89,8 @@ impl Default for Outbox {
             reply_bytes: Cell::new(FIRST_REPLY_BYTES),
             slots: RefCell::default(),
             first: Cell::default(),
-            wake: Notify::default(),
+            has_news: Cell::default(),
+            waker: Cell::default(),
             waiting: RefCell::default(),
             in_turn: Cell::default(),
         }
@@ -126,7 +129,7 @@ impl Outbox {
             }
             self.first.set(self.first.get() + 1);
         }
-        self.wake.notify_one();
+        self.wake();
     }
 
     /// Long replies are noticed at once, and forgotten by and by.
@@ -149,7 +152,7 @@ impl Outbox {
         });
         *self.waiting.borrow_mut() = Some(task.abort_handle());
         // From now on the connection listens for its client going away.
-        self.wake.notify_one();
+        self.wake();
     }
 
     fn is_waiting(&self) -> bool {
@@ -181,7 +184,24 @@ impl Outbox {
     }
 
     fn take(&self) -> Vec<u8> {
+        self.has_news.set(false);
         self.ready.take()
+    }
+
+    fn wake(&self) {
+        self.has_news.set(true);
+        self.waker.take().into_iter().for_each(Waker::wake);
+    }
+
+    /// Waits for something to happen after the last [`Outbox::take`]: a reply that has left already wakes nobody.
+    fn news(&self) -> impl Future<Output = ()> {
+        poll_fn(|cx| {
+            if self.has_news.get() {
+                return Poll::Ready(());
+            }
+            self.waker.set(Some(cx.waker().clone()));
+            Poll::Pending
+        })
     }
 }
 
@@ -284,15 +304,16 @@ impl Connection {
     async fn run(mut self, mut stream: impl Connected, mut messages: Messages) -> std::io::Result<()> {
         let mut drain = std::pin::pin!(self.node.drain.reached(Stage::Draining));
         loop {
-            self.closing |= (self.draining || self.has_ended) && self.is_done();
-            if self.outbox.is_waiting() {
-                self.came_at = None;
-            }
             if std::mem::take(&mut self.has_worked) {
                 // Whoever else has sent something has its turn first: what all of them write goes to the disk in one
                 // piece, and their replies leave together.
                 tokio::task::yield_now().await;
                 self.worker.end_turn();
+            }
+            // Nothing is awaited between these looks and the taking: only what happens after that is news.
+            self.closing |= (self.draining || self.has_ended) && self.is_done();
+            if self.outbox.is_waiting() {
+                self.came_at = None;
             }
             let out = self.outbox.take();
             self.count_buffers(out.len());
@@ -344,7 +365,7 @@ impl Connection {
                     self.follow(bytes, room);
                     self.work();
                 }
-                () = self.outbox.wake.notified() => {}
+                () = self.outbox.news() => {}
                 () = self.worker.crowd().room(), if is_crowded => {}
                 () = &mut drain, if !self.draining => self.draining = true,
             }
@@ -401,6 +422,8 @@ impl Connection {
 
     /// Carries out commands that have come in: all, or those of a turn.
     fn work(&mut self) {
+        // Woken by its own replies, it would be on again before the others have had their turn.
+        self.outbox.waker.take();
         let began = Instant::now();
         while self.session.now.saturating_duration_since(began) < TURN_TIME
             && !self.closing

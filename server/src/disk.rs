@@ -425,14 +425,16 @@ impl Writer {
 
     fn commit(&self, batches: &[Arc<Edits>], own: &Edits, sync: Sync) {
         // The last edit of a record counts: a batch gives all its edits one sequence number.
-        let mut merged: BTreeMap<&[u8], Option<&[u8]>> = BTreeMap::new();
-        let all = batches.iter().map(Arc::as_ref).chain(std::iter::once(own)).flatten();
+        let all = batches.iter().map(Arc::as_ref).chain(std::iter::once(own)).rev().flatten();
         let mut all = all.map(|(key, edit)| (key.as_slice(), edit.as_deref()));
         let began = Instant::now();
         let written = if batches.len() == 1 && own.is_empty() {
             self.records.write(&mut all, sync)
         } else {
-            merged.extend(all);
+            // Each piece is in order: sorting merges them, and leaves the newest edit of a record first.
+            let mut merged: Vec<_> = all.collect();
+            merged.sort_by_key(|(key, _)| *key);
+            merged.dedup_by_key(|(key, _)| *key);
             self.records.write(&mut merged.into_iter(), sync)
         };
         if let Err(why) = written {

@@ -149,7 +149,11 @@ impl LastWrite {
     pub fn note(&self, events: impl IntoIterator<Item = Events>) {
         let mut events = events.into_iter().filter(|(_, own)| !own.is_empty()).peekable();
         if events.peek().is_some() {
-            *self.0.borrow_mut() = events.collect();
+            let mut last = self.0.borrow_mut();
+            last.clear();
+            // Room for a few keys is used again; that for a million is not kept.
+            last.shrink_to(4);
+            last.extend(events);
         }
     }
 

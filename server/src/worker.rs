@@ -169,7 +169,7 @@ pub struct Worker {
     /// What the clock on the wall said at some moment of late.
     wall: (Instant, Duration),
     actions: Vec<Action>,
-    answered: Vec<(Waiter, Answer)>,
+    answered: VecDeque<(Waiter, Answer)>,
     settling: bool,
     /// What other nodes have sent in this turn, and all that came while the disk is behind.
     owed: Vec<Owed>,
@@ -214,7 +214,7 @@ impl Worker {
             started: Instant::now(),
             wall: (Instant::now(), node::wall()),
             actions: Vec::new(),
-            answered: Vec::new(),
+            answered: VecDeque::new(),
             settling: false,
             owed: Vec::new(),
             bulk: Bulk::default(),
@@ -249,7 +249,7 @@ impl Worker {
                 Action::Send(to, message) => self.node.peers.send(to, &PeerFrame::Core(Box::new(message))),
                 Action::Answer(id, answer) => {
                     if let Some(waiter) = self.waiters.remove(&id) {
-                        self.answered.push((waiter, answer));
+                        self.answered.push_back((waiter, answer));
                     }
                 }
                 Action::Merged(report) => self.node.publish_merge(&report),
@@ -333,7 +333,7 @@ impl Worker {
             && matches!(request.operation, Operation::Write(_))
             && let Some(backlog_bytes) = self.is_busy()
         {
-            return self.answered.push((waiter, Answer::Failed(Failure::Busy { backlog_bytes })));
+            return self.answered.push_back((waiter, Answer::Failed(Failure::Busy { backlog_bytes })));
         }
         self.waiters.insert(id, waiter);
         if owner == self.index {
@@ -397,20 +397,17 @@ impl WorkerRef {
         }
         self.1.holds(self.0.borrow().node.scales.bytes());
         loop {
-            let answered = std::mem::take(&mut self.0.borrow_mut().answered);
-            if answered.is_empty() {
-                break;
-            }
-            for (waiter, answer) in answered {
-                match waiter {
-                    Waiter::Here(gather, place) => gather.accept(place, answer, self),
-                    // Whoever waited may be gone.
-                    Waiter::Outside(waits) => drop(waits.send(answer)),
-                    Waiter::Worker(worker, id) => self.0.borrow().node.tell(worker, ToWorker::Answered { id, answer }),
-                }
+            let Some((waiter, answer)) = self.0.borrow_mut().answered.pop_front() else { break };
+            match waiter {
+                Waiter::Here(gather, place) => gather.accept(place, answer, self),
+                // Whoever waited may be gone.
+                Waiter::Outside(waits) => drop(waits.send(answer)),
+                Waiter::Worker(worker, id) => self.0.borrow().node.tell(worker, ToWorker::Answered { id, answer }),
             }
         }
-        self.0.borrow_mut().settling = false;
+        let worker = &mut *self.0.borrow_mut();
+        worker.answered.shrink_to(TURN_MESSAGES);
+        worker.settling = false;
     }
 
     /// The commands that clients have under way here.
@@ -458,7 +455,7 @@ impl WorkerRef {
             ToWorker::Answered { id, answer } => {
                 let worker = &mut *self.0.borrow_mut();
                 if let Some(waiter) = worker.waiters.remove(&id) {
-                    worker.answered.push((waiter, answer));
+                    worker.answered.push_back((waiter, answer));
                 }
             }
             ToWorker::Accept(stream, tls, seat) => {

@@ -419,7 +419,9 @@ impl Partition {
     /// still needs, and those an event not yet known everywhere might.
     fn content(&self, cell: &OpenCell, seen: &Context, put: &Put<'_>, noted: &[Seen]) -> Option<Content<Actor>> {
         let mut marks = Vec::new();
-        if cell.state.live.iter().any(|(_, entry)| !matches!(entry.content, Content::Member)) || !noted.is_empty() {
+        let is_of_counters =
+            |content: &Content<Actor>| matches!(content, Content::Tally(_)) || !content.seen().is_empty();
+        if cell.state.live.iter().any(|(_, entry)| is_of_counters(&entry.content)) || !noted.is_empty() {
             marks = self.marks(cell, seen, noted);
         }
         match put {
@@ -552,6 +554,10 @@ impl Writing {
         if let Some(Entry { content: Content::Tally(tally), .. }) = &change.entry {
             let view = Tallies::new([(&change.dot, tally)], []);
             self.written.own.seen.extend(view.reset());
+        }
+        if self.changes.is_empty() {
+            // Most writes are one event, and room for four is beyond what allocators have at hand.
+            self.changes.reserve_exact(1);
         }
         self.changes.push(change);
     }
