@@ -1,0 +1,237 @@
+//! What a connection sees: order, waiting, pauses, passwords, and its end.
+
+use std::time::{Duration, Instant};
+
+use super::{Three, alone, pipeline};
+use crate::support::{Client, Process, request};
+
+/// Commands that read and then write had two rounds, and whatever was sent behind them overtook the second one.
+#[test]
+fn what_is_sent_behind_a_command_of_several_rounds_sees_what_it_did_from_any_node() {
+    let three = Three::start();
+    for at in 0..3 {
+        let mut client = three.client(at);
+        for turn in 0..2 {
+            let key = |name: &str| format!("{name}{at}.{turn}");
+            let (a, d, w, ww) = (key("a"), key("d"), key("w"), key("ww"));
+            let said = pipeline(
+                &mut client,
+                &[
+                    &format!("SADD {a} x y"),
+                    &format!("SUNIONSTORE {d} {a}"),
+                    &format!("SCARD {d}"),
+                    &format!("SET {w} v"),
+                    &format!("RENAME {w} {ww}"),
+                    &format!("GET {ww}"),
+                    &format!("GET {w}"),
+                    "FLUSHALL",
+                    "DBSIZE",
+                    &format!("SADD {a} z"),
+                    &format!("SUNIONSTORE {d} {a}"),
+                    "MULTI",
+                    &format!("SCARD {d}"),
+                    "EXEC",
+                ],
+            );
+            let expected = ["2", "2", "2", "OK", "OK", "v", "(nil)", "OK", "0", "1", "1", "OK", "QUEUED", "1"];
+            assert_eq!(said, expected, "at node {at}");
+        }
+    }
+}
+
+#[test]
+fn a_monitor_that_does_not_read_is_let_go_and_costs_others_nothing() {
+    let (node, _data) = alone();
+    let mut monitor = node.client();
+    assert_eq!(monitor.run("MONITOR"), "OK");
+    let mut client = node.client();
+    let list = client.run("CLIENT LIST");
+    assert!(list.lines().any(|line| line.contains("flags=O ")), "{list}");
+    // One large value is no reason.
+    let big = vec![b'x'; 16 * 1024 * 1024];
+    for _ in 0..4 {
+        assert_eq!(client.call(&[&b"SET"[..], b"k", &big]), "OK");
+    }
+    assert!(client.run("CLIENT LIST").contains("flags=O "));
+    // More than waits for anybody, of commands and of bytes.
+    let words = vec![&[b'x'; 1024][..]; 1024];
+    let mset: Vec<&[u8]> = [&b"MSET"[..]].into_iter().chain(words).collect();
+    for _ in 0..64 {
+        assert_eq!(client.call(&mset), "OK");
+    }
+    client.until("CLIENT LIST", |list| !list.contains("flags=O "));
+    while monitor.try_receive_text().is_some() {}
+    assert!(monitor.is_closed());
+    assert_eq!(client.run("PING"), "PONG");
+}
+
+#[test]
+fn whoever_waits_is_told_from_any_node_and_takes_nothing_when_gone() {
+    let three = Three::start();
+    let mut waiting = three.client(2);
+    waiting.send(&request(&["BLPOP", "jobs", "10"]));
+    std::thread::sleep(Duration::from_millis(200));
+    // Another type in between is no reason to stop waiting.
+    three.client(0).run("SET jobs x");
+    std::thread::sleep(Duration::from_millis(200));
+    three.client(0).run("DEL jobs");
+    three.client(1).run("RPUSH jobs one");
+    assert_eq!(waiting.receive_text(), "jobs\none");
+    let mut gone = three.client(2);
+    gone.send(&request(&["BLPOP", "jobs", "0"]));
+    std::thread::sleep(Duration::from_millis(200));
+    drop(gone);
+    three.client(2).until("INFO Clients", |info| info.contains("blocked_clients:0"));
+    three.client(1).run("RPUSH jobs two");
+    std::thread::sleep(Duration::from_millis(300));
+    assert_eq!(three.client(0).run("LRANGE jobs 0 -1"), "two");
+}
+
+#[test]
+fn whoever_waits_can_be_let_go() {
+    let (node, _data) = alone();
+    let (mut waiting, mut client) = (node.client(), node.client());
+    let id = waiting.run("CLIENT ID");
+    assert_eq!(client.run(&format!("CLIENT UNBLOCK {id}")), "0", "it does not wait");
+    for (command, how, answer) in [
+        (["BLPOP", "jobs", "0"].as_slice(), "", "(nil)"),
+        (&["BLPOP", "jobs", "0"], "ERROR", "UNBLOCKED client unblocked via CLIENT UNBLOCK"),
+        (&["XREAD", "BLOCK", "0", "STREAMS", "s", "$"], "TIMEOUT", "(nil)"),
+    ] {
+        waiting.send(&request(command));
+        client.until(format!("CLIENT UNBLOCK {id} {how}").trim(), |said| said == "1");
+        assert_eq!(waiting.receive_text(), answer);
+    }
+    assert_eq!(client.run("LPUSH jobs one"), "1");
+    assert_eq!(client.run("LLEN jobs"), "1", "nobody waits any more");
+}
+
+/// Each of a hundred thousand keys was asked in its turn, and the time to wait began behind them.
+#[test]
+fn many_keys_are_waited_for_no_longer_than_was_said() {
+    let (node, _data) = alone();
+    let mut client = node.client();
+    let keys = (0..20_000).map(|n| format!("k{n}"));
+    let command: Vec<String> = ["BLPOP".to_owned()].into_iter().chain(keys).chain(["0.05".to_owned()]).collect();
+    let began = Instant::now();
+    assert_eq!(client.call(&command), "(nil)");
+    assert!(began.elapsed() < Duration::from_secs(10));
+}
+
+#[test]
+fn only_what_a_client_wants_answered_is_answered() {
+    let (node, _data) = alone();
+    let mut client = node.client();
+    let commands = [
+        "CLIENT REPLY OFF",
+        "SET a 1",
+        "NOSUCH",
+        "BLPOP nothing 0.01",
+        "CLIENT REPLY ON",
+        "CLIENT REPLY SKIP",
+        "INCR a",
+        "CLIENT REPLY SKIP",
+        "BLPOP nothing 0.01",
+        "GET a",
+        "CLIENT REPLY SKIP",
+        "CLIENT REPLY ON",
+        "GET a",
+    ];
+    for command in commands {
+        client.send(&request(&command.split(' ').collect::<Vec<_>>()));
+    }
+    assert_eq!([(); 4].map(|()| client.receive_text()), ["OK", "2", "OK", "2"]);
+    assert_eq!(client.run("PING"), "PONG");
+}
+
+#[test]
+fn clients_wait_while_they_are_paused() {
+    let (node, _data) = alone();
+    let (mut client, mut other) = (node.client(), node.client());
+    assert_eq!(other.run("CLIENT PAUSE 600000 WRITE"), "OK");
+    let commands = ["GET a", "SET a 1", "MULTI", "INCR a", "EXEC"];
+    let bytes: Vec<u8> = commands.iter().flat_map(|it| request(&it.split(' ').collect::<Vec<_>>())).collect();
+    client.send(&bytes);
+    assert_eq!([client.receive_text(), other.run("GET a")], ["(nil)", "(nil)"], "only reads are carried out");
+    assert_eq!(other.run("CLIENT UNPAUSE"), "OK");
+    assert_eq!([(); 4].map(|()| client.receive_text()), ["OK", "OK", "QUEUED", "2"]);
+    // Whoever has paused all others can let them go on.
+    assert_eq!(other.run("CLIENT PAUSE 600000"), "OK");
+    client.send(&request(&["GET", "a"]));
+    let mut newcomer = node.client();
+    assert!(newcomer.run("HELLO 2").contains("redis"), "who comes to end it has to say who he is first");
+    assert_eq!(newcomer.run("CLIENT UNPAUSE"), "OK");
+    assert_eq!(client.receive_text(), "2");
+    // One that ends by itself.
+    assert_eq!(other.run("CLIENT PAUSE 20"), "OK");
+    assert_eq!(client.run("GET a"), "2");
+}
+
+#[test]
+fn a_password_is_asked_for_before_anything_else() {
+    let data = tempfile::tempdir().unwrap();
+    let node = Process::serve(data.path(), &["--in-memory", "--requirepass", "secret"]);
+    let mut client = Client::connect(&node.address);
+    assert_eq!(client.run("GET k"), "NOAUTH Authentication required.");
+    assert!(client.run("AUTH wrong").starts_with("WRONGPASS"));
+    assert!(client.run("HELLO 3").starts_with("NOAUTH"));
+    assert_eq!(client.run("AUTH secret"), "OK");
+    assert_eq!(client.run("SET k v"), "OK");
+    let mut other = Client::connect(&node.address);
+    assert!(other.run("HELLO 2 AUTH default secret").contains("redis"));
+    // Whoever has not said who it is may send little.
+    let mut stranger = Client::connect(&node.address);
+    stranger.send(b"*1000\r\n");
+    assert!(stranger.receive_text().contains("unauthenticated multibulk length"));
+}
+
+/// Each of these waited for ever, or for a key of another type.
+#[test]
+fn a_key_of_another_type_keeps_no_blocked_client_from_what_is_there() {
+    let (node, _data) = alone();
+    let mut client = node.client();
+    for (waiting, others, given) in [
+        ("BLMPOP 20 2 {m}a {m}b LEFT", ["SET {m}a s", "RPUSH {m}b x"], "{m}b\nx"),
+        ("BZMPOP 20 2 {z}a {z}b MIN", ["SET {z}a s", "ZADD {z}b 1 x"], "{z}b\nx\n1"),
+        ("BLMOVE {v}1 {v}2 LEFT LEFT 20", ["SET {v}2 s", "RPUSH {v}1 x"], "WRONGTYPE"),
+    ] {
+        let mut blocked = node.client();
+        blocked.send(format!("{waiting}\r\n").as_bytes());
+        client.until("INFO Clients", |info| info.contains("blocked_clients:1"));
+        others.iter().for_each(|command| drop(client.run(command)));
+        let reply = blocked.receive_text();
+        assert!(reply.contains(given), "{waiting}: {reply}");
+    }
+}
+
+/// The story: `nc -N` closes its sending side behind the last command. What stood behind `EXEC` was not carried out.
+#[test]
+fn what_was_sent_before_the_client_closed_its_side_is_answered() {
+    let (node, _data) = alone();
+    for _ in 0..20 {
+        let mut client = node.client();
+        client.send(b"MULTI\r\nSET a 1\r\nEXEC\r\nSET after 1\r\nGET after\r\n");
+        client.finish();
+        let replies: Vec<String> = std::iter::from_fn(|| client.try_receive_text()).collect();
+        assert_eq!(replies, ["OK", "QUEUED", "OK", "OK", "1"]);
+    }
+}
+
+/// The story: messages went out one by one, and nothing was read while there was another: a subscriber that was quick
+/// enough lost two thirds of what was published, and could not leave.
+#[test]
+fn who_is_told_much_misses_nothing_and_is_heard() {
+    const EACH: usize = 10_000;
+    let (node, _data) = alone();
+    let (mut follower, mut publisher) = (node.client(), node.client());
+    follower.run("SUBSCRIBE news");
+    let reader = std::thread::spawn(move || {
+        let messages = (0..10 * EACH).filter(|_| follower.receive_text().contains("news")).count();
+        (messages, follower.run("UNSUBSCRIBE news").contains("unsubscribe"))
+    });
+    for _ in 0..10 {
+        publisher.send("PUBLISH news x\r\n".repeat(EACH).as_bytes());
+        (0..EACH).for_each(|_| assert_eq!(publisher.receive_text(), "1"));
+    }
+    assert_eq!(reader.join().unwrap(), (10 * EACH, true));
+}

@@ -1,0 +1,181 @@
+//! Keys: how they end, are drawn, walked, counted and restored; and the table of commands.
+
+use std::time::Duration;
+
+use redis_protocol::resp2::types::OwnedFrame;
+
+use super::{alone, pipeline};
+use crate::support::Process;
+
+/// One that had ended counted still, and was chosen: there was no key then.
+#[test]
+fn some_key_is_one_that_there_is() {
+    let (node, _data) = alone();
+    let mut client = node.client();
+    (0..50).for_each(|n| drop(client.run(&format!("SET ended{n} v PX 1"))));
+    client.run("SET k v");
+    std::thread::sleep(Duration::from_millis(5));
+    (0..20).for_each(|_| assert_eq!(client.run("RANDOMKEY"), "k"));
+}
+
+#[test]
+fn keys_that_have_ended_are_counted_when_they_are_removed() {
+    let (node, _data) = alone();
+    let mut client = node.client();
+    (0..3).for_each(|n| drop(client.run(&format!("SET ended{n} v PX 1"))));
+    client.until("INFO stats", |stats| stats.contains("\r\nexpired_keys:3\r\n"));
+    assert_eq!(client.run("CONFIG RESETSTAT"), "OK");
+    assert!(client.run("INFO stats").contains("\r\nexpired_keys:0\r\n"));
+}
+
+#[test]
+fn reads_are_counted_as_hits_and_misses() {
+    let (node, _data) = alone();
+    let mut client = node.client();
+    pipeline(&mut client, &["SET k v", "GET k", "GET nothing", "MGET k k nothing"]);
+    let stats = client.run("INFO stats");
+    assert!(stats.contains("\r\nkeyspace_hits:3\r\nkeyspace_misses:2\r\n"), "{stats}");
+}
+
+/// Some clients take a cursor for a number with a floating point: rounded, SSCAN began anew for ever, and SCAN left keys
+/// out.
+#[test]
+fn every_cursor_is_a_number_that_all_clients_know_exactly() {
+    let (node, _data) = alone();
+    let mut client = node.client();
+    for n in 0..300 {
+        pipeline(&mut client, &[&format!("SET {{t}}{n} v"), &format!("HSET h field{n} v")]);
+    }
+    for (command, wanted) in [("SCAN", 301), ("HSCAN h", 600)] {
+        let (mut cursor, mut found) = ("0".to_owned(), std::collections::BTreeSet::new());
+        let mut lines = 0;
+        while lines == 0 || cursor != "0" {
+            let exact: f64 = cursor.parse().unwrap();
+            let page = client.run(&format!("{command} {exact:.0} COUNT 7"));
+            let mut page = page.lines().map(str::to_owned);
+            cursor = page.next().unwrap();
+            assert!(cursor.parse::<u64>().unwrap() < 1 << 53, "{cursor}");
+            let before = found.len();
+            let page: Vec<String> = page.collect();
+            lines += page.len();
+            found.extend(page);
+            assert!(lines <= wanted, "it goes round: {} after {before}", found.len());
+        }
+        assert_eq!(lines, wanted);
+    }
+}
+
+/// Commands that are carried out where their key is said nothing of one that had ended, and were answered with an
+/// error.
+#[test]
+fn what_has_ended_is_nothing_to_look_at() {
+    let (node, _data) = alone();
+    let mut client = node.client();
+    for command in
+        ["ZADD z 1 a", "SADD s a", "HSET h f v", "ZADD kept 1 a", "PEXPIRE z 1", "PEXPIRE s 1", "PEXPIRE h 1"]
+    {
+        client.run(command);
+    }
+    std::thread::sleep(Duration::from_millis(20));
+    let looks = ["ZRANGE z 0 -1", "ZREVRANGEBYSCORE z 9 0", "ZRANDMEMBER z 2", "SRANDMEMBER s 2", "HRANDFIELD h 2"];
+    for look in looks {
+        assert_eq!(client.run(look), "", "{look}");
+    }
+    for (look, said) in [("ZCOUNT z -inf +inf", "0"), ("ZRANK z a", "(nil)"), ("ZRANGESTORE kept z 0 -1", "0")] {
+        assert_eq!(client.run(look), said, "{look}");
+    }
+    assert_eq!(client.run("EXISTS kept"), "0");
+}
+
+/// One long name among many made draws give far fewer than there were; and each draw made the whole order anew.
+#[test]
+fn draws_by_chance_give_as_many_as_are_wanted() {
+    let (node, _data) = alone();
+    let mut client = node.client();
+    let names: Vec<String> = (0..2_000).map(|n| format!("m{n}")).chain(["x".repeat(16_000)]).collect();
+    let words: Vec<&str> = ["SADD", "s"].into_iter().chain(names.iter().map(String::as_str)).collect();
+    assert_eq!(client.call(&words), "2001");
+    for (count, drawn) in [("5000", 2_001), ("1500", 1_500), ("200", 200), ("-5000", 5_000), ("0", 0)] {
+        let said = client.run(&format!("SRANDMEMBER s {count}"));
+        let mut all: Vec<&str> = said.lines().collect();
+        assert_eq!(all.len(), drawn, "{count}");
+        all.sort_unstable();
+        all.dedup();
+        assert!(count.starts_with('-') || all.len() == drawn, "{count}: each once");
+    }
+    assert_eq!(client.run("SPOP s 2001").lines().count(), 2_001);
+    assert_eq!(client.run("EXISTS s"), "0");
+}
+
+/// A forged dump with a name longer than the storage takes ended the process.
+#[test]
+fn what_restore_is_given_is_held_to_the_limits() {
+    let data = tempfile::tempdir().unwrap();
+    let node = Process::serve(data.path(), &[]);
+    let mut client = node.client();
+    let mut body = vec![1, 1];
+    // One member of 70,000 bytes, and no deadline: as the format has it.
+    let mut len = 70_000_u32;
+    while len >= 0x80 {
+        body.push(len as u8 | 0x80);
+        len >>= 7;
+    }
+    body.push(len as u8);
+    body.extend(vec![b'm'; 70_000]);
+    body.push(0);
+    let dump = [&b"DOT1"[..], &crc32fast::hash(&body).to_le_bytes(), &body].concat();
+    let said = client.call(&[&b"RESTORE"[..], b"k", b"0", &dump]);
+    assert!(said.contains("70000 bytes is over the limit"), "{said}");
+    let mut long = vec![b'k'; 16_000];
+    long.push(b'!');
+    client.call(
+        &[&b"SADD"[..], b"s"]
+            .into_iter()
+            .map(<[u8]>::to_vec)
+            .chain((0..5_000).map(|n| format!("{n}").into_bytes()))
+            .collect::<Vec<_>>(),
+    );
+    let said = client.call(&[&b"SUNIONSTORE"[..], &long, b"s"]);
+    assert!(said.contains("are too much at once"), "{said}");
+    client.run("HSET h f 1");
+    let dumped = client.call_frame(&["DUMP", "h"]);
+    let OwnedFrame::BulkString(dumped) = dumped else { panic!("{dumped:?}") };
+    assert_eq!(client.call(&[&b"RESTORE"[..], b"h2", b"0", &dumped]), "OK");
+    assert_eq!(client.run("HGET h2 f"), "1");
+}
+
+#[test]
+fn small_things_that_were_wrong_once() {
+    let (node, _data) = alone();
+    let mut client = node.client();
+    client.run("RPUSH l a");
+    client.run("EXPIRE l 100");
+    client.run("LMOVE l l LEFT RIGHT");
+    assert_eq!(client.run("TTL l"), "100");
+    client.run("ZADD z -0 m");
+    assert_eq!(client.run("ZINCRBY z 1 m"), "1");
+    client.run("CONFIG SET slowlog-log-slower-than 0");
+    client.run("AUTH default secretpw");
+    assert!(!client.run("SLOWLOG GET").contains("secretpw"));
+    client.run("HSET h f 1");
+    assert_eq!(client.run("HRANDFIELD h -5 WITHVALUES").lines().count(), 10);
+    assert_eq!(client.run("SORT nothing BY x LIMIT 0 1"), "");
+}
+
+#[test]
+fn every_command_is_in_the_table_and_the_table_has_no_other() {
+    let (node, _data) = alone();
+    let table = include_str!("../../../COMMANDS.md");
+    let listed: Vec<String> = node.client().run("COMMAND LIST").lines().map(str::to_ascii_uppercase).collect();
+    let rows: Vec<&str> = table.lines().filter(|line| line.starts_with("| `")).collect();
+    let first_cells = rows.iter().filter_map(|row| row.split(" | ").next());
+    let named: Vec<&str> = first_cells.flat_map(|cell| cell.split('`').skip(1).step_by(2)).collect();
+    let is_named = |command: &String| named.iter().any(|name| name.split([' ', '|']).next() == Some(command));
+    let missing: Vec<&String> = listed.iter().filter(|command| !is_named(command)).collect();
+    assert!(missing.is_empty(), "not in the table: {missing:?}");
+    let options = ["R", "W", "PR", "PW", "DW", "STRICT", "MONOTONIC", "TIMEOUT", "STAGE", "REVERT"];
+    let names = named.iter().filter_map(|name| name.split([' ', '|']).next());
+    let unknown: Vec<&str> =
+        names.filter(|name| !options.contains(name) && !listed.iter().any(|command| command == name)).collect();
+    assert!(unknown.is_empty(), "in the table and no command: {unknown:?}");
+}

@@ -1,0 +1,277 @@
+//! Commands whose replies speak of other owners, or of what concurrency did.
+
+use redis_protocol::resp2::types::OwnedFrame;
+
+use super::{Three, alone, pipeline};
+use crate::support::{Client, Process, request};
+
+#[test]
+fn wait_counts_the_owners_that_hold_whatever_was_written_last() {
+    let three = Three::start();
+    let mut client = three.client(0);
+    let writes = ["SET k v", "MSET k v l w", "INCR n", "LPUSH q x", "DEL k l"];
+    for write in writes {
+        client.run(write);
+        assert_eq!(client.run("WAIT 2 10000"), "2", "{write}");
+    }
+    client.run("DOT.FAULT CUT a");
+    client.run("DOT.WITH W 1 R 1");
+    for write in ["SET k v", "MSET k v l w", "LPUSH q y", "DEL k l"] {
+        client.run(write);
+        assert_eq!(client.run("WAIT 2 50"), "0", "{write}");
+    }
+    let said = pipeline(&mut client, &["MULTI", "SET {t}k v", "EXEC", "WAIT 1 50"]);
+    assert_eq!(said, ["OK", "QUEUED", "OK", "0"]);
+    client.run("DOT.FAULT HEAL");
+    assert_eq!(client.run("WAIT 2 10000"), "2");
+}
+
+/// Two sides of a partition each grant a lock, and so may an owner that comes back before it has heard of it.
+#[test]
+fn with_a_quorum_for_conditions_a_lock_is_granted_once() {
+    let three = Three::start();
+    let (mut at_a, mut at_b) = (three.client(0), three.client(1));
+    at_a.run("DOT.FAULT CUT a");
+    at_a.until("INFO Dotted", |info| info.contains("alive:a\r\n"));
+    assert_eq!((at_a.run("SET twice x NX"), at_b.run("SET twice y NX")), ("OK".to_owned(), "OK".to_owned()));
+    (0..3).for_each(|at| drop(three.client(at).run("CONFIG SET conditional-quorum 1")));
+    let script = "EVAL return(redis.call('SET',KEYS[1],'x','NX')) 1 lock0";
+    for asked in [vec!["SET lock0 x NX"], vec![script], vec!["MULTI", "SET lock0 x NX", "EXEC"]] {
+        let said = pipeline(&mut at_a, &asked);
+        assert!(said.last().unwrap().starts_with("NOQUORUM"), "{said:?}");
+    }
+    // What is sent behind a command that asks first is behind it.
+    let said =
+        pipeline(&mut at_b, &["SET order a EX 100", "SET order b", "SET gone v NX", "DEL gone", "MGET order gone"]);
+    assert_eq!(said.last().unwrap(), "b\n(nil)");
+    at_b.run("SET {t}taken y");
+    let locks: Vec<String> = (0..100).map(|n| format!("SET lock{n} y NX PX 60000")).collect();
+    locks.iter().for_each(|lock| assert_eq!(at_b.run(lock), "OK"));
+    at_b.run("DOT.FAULT HEAL");
+    for lock in &locks {
+        at_a.until(lock, |said| {
+            assert_ne!(said, "OK", "{lock}");
+            said == "(nil)"
+        });
+    }
+    assert_eq!(at_a.run("SET another x NX"), "OK");
+    assert_eq!(at_a.run("MSETNX {t}free x {t}taken x"), "0", "every key counts");
+}
+
+#[test]
+fn a_node_in_memory_is_told_apart_from_those_with_a_disk() {
+    let data = tempfile::tempdir().unwrap();
+    let a = Process::serve(&data.path().join("a"), &["--name", "a", "--engine", "memory"]);
+    let mut client = a.client();
+    assert_eq!(client.run("DOT.WITH RECEIPT SET k v"), "OK\nowners\na\nstand-ins\non-disk");
+    // What is read first, to decide, has no receipt of its own.
+    assert_eq!(client.run("DOT.WITH R 1 RECEIPT GETSET k v"), "v\nowners\na\nstand-ins\non-disk");
+    let refused = client.call_frame(&["DOT.WITH", "RECEIPT", "LPUSH", "k", "v"]);
+    assert!(matches!(refused, OwnedFrame::Error(_)), "{refused:?}");
+    let refused = client.run("DOT.WITH DW 1 SET k w");
+    assert!(refused.starts_with("NOQUORUM 1/1 owners answered: a; not: nobody; too few"), "{refused}");
+    assert!(refused.contains("on disk (DW)") && refused.ends_with("nothing was changed"), "{refused}");
+    assert_eq!(client.run("GET k"), "v");
+    assert_eq!(client.run("CONFIG GET appendonly"), "appendonly\nno");
+    assert!(client.run("DOT.STATUS").contains("disk\nengine\nmemory\n"));
+    assert!(a.client().run("WAITAOF 1 0 0").contains("appendonly is disabled"));
+    assert_eq!(a.client().run("WAITAOF 0 0 0"), "0\n0");
+    let unsynced = Process::serve(&data.path().join("unsynced"), &["--durability", "none"]);
+    assert!(unsynced.client().run("WAITAOF 1 0 0").contains("appendonly is disabled"));
+    let b = Process::serve(&data.path().join("b"), &["--name", "b", "--join", &a.peer_address()]);
+    a.client().until("DOT.LAYOUT SHOW", |shown| shown.matches("serving\n1024").count() == 2);
+    for node in [&a, &b] {
+        let mut client = node.client();
+        // Whoever coordinates it, both have it, and one on disk.
+        for key in ["k", "l", "m", "n"] {
+            let said = client.run(&format!("DOT.WITH W 2 DW 1 RECEIPT SET {key} v"));
+            assert!(said.starts_with("OK\n") && said.ends_with("on-disk\nb"), "{said}");
+            let refused = client.run(&format!("DOT.WITH DW 2 SET {key} w"));
+            assert!(refused.starts_with("NOQUORUM 2/2 owners answered"), "{refused}");
+            client.run(&format!("SET {key} x"));
+            assert_eq!(client.run("WAIT 1 10000"), "1");
+            assert_eq!(client.run("WAITAOF 0 1 1000"), "1\n0");
+        }
+    }
+    assert!(!data.path().join("a").exists(), "it keeps nothing");
+}
+
+#[test]
+fn waitaof_counts_the_owners_that_have_the_last_write_on_disk() {
+    let data = tempfile::tempdir().unwrap();
+    // They sync once a second.
+    let a = Process::serve(&data.path().join("a"), &["--name", "a", "--durability", "interval"]);
+    let join = a.peer_address();
+    let [b, c] = ["b", "c"].map(|name| {
+        Process::serve(&data.path().join(name), &["--name", name, "--join", &join, "--durability", "interval"])
+    });
+    for node in [&a, &b, &c] {
+        node.client().until("DOT.LAYOUT SHOW", |shown| shown.matches("serving\n1024").count() == 3);
+    }
+    let mut client = a.client();
+    assert_eq!(client.run("WAITAOF 1 2 0"), "1\n2");
+    let mut was_in_memory_only = false;
+    for turn in 0..2 {
+        for write in [format!("SET k{turn} v"), format!("MSET k{turn} w l{turn} v"), format!("RPUSH q v{turn}")] {
+            client.run(&write);
+            assert_eq!(client.run("WAIT 2 10000"), "2", "{write}");
+            was_in_memory_only |= client.run("WAITAOF 0 0 1") == "0\n0";
+            assert_eq!(client.run("WAITAOF 1 2 10000"), "1\n2", "{write}");
+        }
+    }
+    assert!(was_in_memory_only, "nobody ever waited for a disk");
+    client.run("DOT.FAULT CUT a");
+    client.run("DOT.WITH W 1 R 1");
+    client.run("SET cut v");
+    assert_eq!(client.run("WAITAOF 1 0 10000"), "1\n0");
+    assert_eq!(client.run("WAITAOF 1 1 1500"), "1\n0");
+    client.run("DOT.FAULT HEAL");
+    assert_eq!(client.run("WAITAOF 1 2 10000"), "1\n2");
+    assert!(client.run("WAITAOF 2 0 0").contains("value must between 0 and 1"));
+    assert!(client.run("WAITAOF 0 -1 0").contains("must be positive"));
+    assert!(client.run("WAITAOF 0 0 -1").contains("timeout is negative"));
+    let (alone, _data) = alone();
+    assert!(alone.client().run("WAITAOF 1 0 0").contains("appendonly is disabled"));
+}
+
+#[test]
+fn a_value_written_with_a_context_may_be_given_time() {
+    let (node, _data) = alone();
+    let mut client = node.client();
+    let ttl = |client: &mut Client| client.run("TTL k").parse::<i64>().unwrap();
+    let context = client.run("DOT.SET k - v EX 100").lines().next().unwrap().to_owned();
+    assert!((95..=100).contains(&ttl(&mut client)));
+    // What is written without a word of it leaves the time as it is, and so does KEEPTTL.
+    let context = client.run(&format!("DOT.SET k {context} w")).lines().next().unwrap().to_owned();
+    assert!((95..=100).contains(&ttl(&mut client)));
+    let context = client.run(&format!("DOT.SET k {context} x KEEPTTL IFCURRENT")).lines().next().unwrap().to_owned();
+    assert!((95..=100).contains(&ttl(&mut client)));
+    let said = client.run(&format!("DOT.SET k {context} y ALSO 1 z PX 900000 IFCURRENT"));
+    assert!(said.ends_with("\n2"), "{said}");
+    assert!((890..=900).contains(&ttl(&mut client)));
+    // Who has not seen what is there changes neither.
+    assert_eq!(client.run("DOT.SET k - late EX 5 IFCURRENT"), "(nil)");
+    assert!((890..=900).contains(&ttl(&mut client)) && !client.run("DOT.GET k").contains("late"));
+    let later = "DOT.SET k - at EXAT 4000000000";
+    assert!(client.run(later).ends_with("\n3"));
+    assert_eq!(client.run("EXPIRETIME k"), "4000000000");
+    assert_eq!(client.run("DOT.SET k - v EX 0"), "ERR invalid expire time in 'dot.set' command");
+    assert_eq!(client.run("DOT.SET k - v EX ten"), "ERR value is not an integer or out of range");
+    for wrong in ["EX", "EX 5 PX 5", "KEEPTTL EX 5", "EX 5 KEEPTTL"] {
+        assert_eq!(client.run(&format!("DOT.SET k - v {wrong}")), "ERR syntax error", "{wrong}");
+    }
+    assert_eq!(client.run("DOT.GET k EX 5"), "ERR syntax error");
+    assert!(client.run("DOT.SET h - v FIELD f EX 5").contains("EXPIRE says how long its hash lives"));
+    assert_eq!(client.run("MULTI"), "OK");
+    client.run("DOT.SET {t}k - v PX 20");
+    client.run("DOT.SET {t}h - v FIELD f");
+    let done = client.run("EXEC");
+    assert_eq!(done.lines().filter(|line| *line == "1").count(), 2, "{done}");
+    client.until("EXISTS {t}k", |there| there == "0");
+    assert_eq!(client.run("HGET {t}h f"), "v");
+}
+
+#[test]
+fn dot_status_tells_how_the_node_stands() {
+    let three = Three::start();
+    let mut a = three.client(0);
+    a.run("SET k v");
+    let status = a.until("DOT.STATUS", |status| status.contains("health\ngood\n"));
+    let after = |status: &str, name: &str| {
+        let at = status.lines().position(|line| line == name).unwrap_or_else(|| panic!("no {name}: {status}"));
+        status.lines().nth(at + 1).unwrap().to_owned()
+    };
+    let expected = [
+        ("node", "a"),
+        ("placement", "automatic"),
+        ("replicas", "3"),
+        ("keys", "1"),
+        ("without-majority", "0"),
+        ("engine", "fjall"),
+        ("durability", "always"),
+        ("is-behind", "0"),
+    ];
+    for (name, value) in expected {
+        assert_eq!(after(&status, name), value, "{name}");
+    }
+    assert!(after(&status, "free-bytes").parse::<u64>().unwrap() > 0);
+    assert!(after(&status, "syncs").parse::<u64>().unwrap() > 0);
+    assert_eq!(status.matches("client-address\n").count(), 3);
+    a.run("DOT.FAULT CUT a");
+    let cut = a.until("DOT.STATUS", |status| status.contains("health\nbad: of 1024 partitions too few owners"));
+    assert_eq!(after(&cut, "without-majority"), "1024");
+    a.run("DOT.WITH W 1 SET k2 v");
+    let behind = a.until("DOT.STATUS", |status| status.matches("missing-there\n0\n").count() < 3);
+    assert!(behind.contains("alive\n0\n"), "{behind}");
+    a.run("DOT.FAULT HEAL");
+    a.until("DOT.STATUS", |status| {
+        status.contains("health\ngood\n") && status.matches("missing-there\n0\n").count() == 3
+    });
+}
+
+#[test]
+fn siblings_are_waited_for_and_decided_between() {
+    let three = Three::start();
+    let (mut a, mut b) = (three.client(0), three.client(1));
+    assert_eq!(b.run("SET n 5"), "OK");
+    let context = b.run("DOT.GET n").lines().nth(1).unwrap().to_owned();
+    let mut polling = three.client(2);
+    polling.send(&request(&["DOT.POLL", "n", &context, "10000"]));
+    a.run("DOT.FAULT CUT a");
+    a.run("SET n 40");
+    b.run("SET n 7");
+    let news = polling.receive_text();
+    assert!(news.contains("\n7\n"), "not the other side's value: {news} after {context}");
+    b.run("DOT.FAULT HEAL");
+    b.until("DOT.GET n", |siblings| siblings.contains("\n7\n") && siblings.contains("\n40\n"));
+    // Whoever coordinates the key has the other side's a moment after it was shown.
+    b.until("DOT.RESOLVE n PICK 3", |said| said.starts_with("ERR PICK takes a number from 1 to 2"));
+    assert!(b.run("DOT.RESOLVE n MAX").ends_with("\n1"));
+    a.until("DOT.GET n", |siblings| siblings.contains("\n40\n") && !siblings.contains("\n7\n"));
+    assert!(b.run("DOT.RESOLVE nothing LWW").starts_with("ERR no such key"));
+    let context = b.run("DOT.GET n").lines().nth(1).unwrap().to_owned();
+    assert_eq!(b.run(&format!("DOT.POLL n {context} 50")), "(nil)");
+    assert!(b.run("DOT.POLL n nonsense 50").starts_with("BADCONTEXT"));
+}
+
+#[test]
+fn a_queue_kept_on_two_sides_of_a_cut_loses_nothing_and_doubles_nothing() {
+    let three = Three::start();
+    let (mut a, mut b) = (three.client(0), three.client(1));
+    a.run("RPUSH q 0");
+    a.run("DOT.FAULT CUT a");
+    a.run("RPUSH q a1 a2");
+    b.run("RPUSH q b1 b2");
+    b.run("ZADD z 1 m");
+    a.run("ZINCRBY z 2 m");
+    // Decimals add up as well: 0.1 and 0.2 are 0.3, whoever comes first.
+    for (client, by) in [(&mut a, "0.1"), (&mut b, "0.2")] {
+        assert_eq!(client.run(&format!("INCRBYFLOAT price {by}")), by);
+        client.run(&format!("HINCRBYFLOAT item weight {by}"));
+        client.run(&format!("ZINCRBY board {by} ann"));
+    }
+    b.run("DOT.FAULT HEAL");
+    b.until("LLEN q", |len| len == "5");
+    let all = three.client(2).run("LRANGE q 0 -1");
+    let order = |of: &str| all.lines().filter(|line| line.starts_with(of)).collect::<Vec<_>>().join(" ");
+    assert_eq!((order("0"), order("a"), order("b")), ("0".into(), "a1 a2".into(), "b1 b2".into()));
+    three.client(2).until("ZSCORE z m", |score| score == "3");
+    for sum in ["GET price", "HGET item weight", "ZSCORE board ann"] {
+        three.client(2).until(sum, |sum| sum == "0.3");
+    }
+    assert_eq!(b.run("INCRBYFLOAT price -0.3"), "0");
+    assert_eq!(b.run("INCR price"), "1");
+}
+
+#[test]
+fn a_member_of_a_sorted_set_is_shown_and_removed_with_its_context() {
+    let (node, _data) = alone();
+    let mut client = node.client();
+    client.run("ZADD z 1.5 m 2 n");
+    let shown = client.run("DOT.GET z MEMBER m");
+    let lines: Vec<&str> = shown.lines().collect();
+    assert!(lines.contains(&"1.5"), "{shown}");
+    let token = lines[1].to_owned();
+    assert!(client.run(&format!("DOT.DEL z {token} MEMBER m")).ends_with("\n0"));
+    assert_eq!(client.run("ZRANGE z 0 -1"), "n");
+}
