@@ -104,6 +104,14 @@ pub struct Observed {
     pub seen: Vec<Seen>,
 }
 
+impl Observed {
+    /// What somebody has seen who has read all of this cell.
+    #[must_use]
+    pub fn of(cell: &CellState) -> Self {
+        Self { context: cell.live.dots().copied().collect(), seen: reading::tallies(&cell.live).reset() }
+    }
+}
+
 /// A change of one key. Each names what it replaces: what its coordinator sees there, or exactly what a client
 /// has seen.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -45,7 +45,8 @@ impl CellKind {
     }
 
     /// Do its cells alone make a key?
-    pub(crate) fn makes_key(self) -> bool {
+    #[must_use]
+    pub fn makes_key(self) -> bool {
         !matches!(self, Self::Deadline | Self::Note)
     }
 

@@ -32,6 +32,9 @@ fn the_page_shows_siblings_decides_between_them_and_takes_no_value_for_a_part_of
     client.run("HSET profile name Jack");
     client.run("DOT.SET profile - Bergen FIELD city");
     client.run("DOT.SET profile - Paris FIELD city");
+    for value in [b"tea".as_slice(), b"cocoa"] {
+        client.call(&[b"DOT.SET".as_slice(), b"binary", b"-", value, b"FIELD", b"\xff\0"]);
+    }
     client.run("SET brief v EX 3000");
     client.run("XADD visits * event signed-in");
     let page = format!("http://{}/", client.info("http_address"));
@@ -40,6 +43,7 @@ fn the_page_shows_siblings_decides_between_them_and_takes_no_value_for_a_part_of
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     assert_eq!(client.run("GET cart"), "milk and eggs");
     assert_eq!(client.run("HGET profile city"), "Bergen");
+    assert_eq!(client.run("HVALS binary"), "tea");
     assert_eq!(client.run("EXISTS brief"), "0");
 }
 

@@ -1,5 +1,6 @@
 //! What concurrency did, to be seen and steered: siblings, contexts, conflicts.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -12,19 +13,21 @@ use crate::command::blocking::AGAIN;
 use crate::command::expiry::{Deadline, put_deadline};
 use crate::command::keys::Walk;
 use crate::command::refusal::Done;
-use crate::command::requests::call;
+use crate::command::requests::{CELLS_TIMES_KEY_BYTES, call};
 use crate::command::values::of_kind;
 use crate::command::{
     Arguments, Command, IN_TURN, NO_KEYS, ONE_KEY, WRITE, check_name, check_value, explain, here, modes, read, refusal,
     request, there,
 };
 use crate::gather::Step;
-use crate::merges::dot_name;
+use crate::merges::{dot_name, type_name};
 use crate::node::Node;
 use crate::resp::{Reply, parse_integer};
 use crate::seen::Seen;
 use crate::session::Session;
 
+/// What the removal of a cell takes between nodes beside its names, about.
+const REMOVAL_BYTES: usize = 64;
 /// How many siblings one command writes.
 const VALUES_AT_ONCE: usize = 4_096;
 /// The same of what each of them has seen, in runs of events.
@@ -65,7 +68,7 @@ pub(super) static COMMANDS: &[Command] = &[
         WRITE,
         ONE_KEY,
         "dot",
-        "key PICK n | LWW | MIN | MAX | VALUE v [FIELD f]: decides between the siblings there are.",
+        "key PICK n | LWW | MIN | MAX | VALUE v [FIELD f], or key TYPE t: decides between the siblings, or the types, there are.",
         resolve,
     ),
     here(
@@ -194,9 +197,7 @@ pub(super) fn seen(found: &Found, key: &[u8], cell: &CellId, node: &Node) -> Rep
             _ => answer(Reply::Null, Vec::new()),
         };
     };
-    let context = state.live.dots().copied().collect();
-    let observed = Observed { context, seen: reading::tallies(&state.live).reset() };
-    answer(node.seals.seal(&observed, key, cell), siblings(&state.live, cell, node))
+    answer(node.seals.seal(&Observed::of(state), key, cell), siblings(&state.live, cell, node))
 }
 
 fn answer(context: Reply, siblings: Vec<Reply>) -> Reply {
@@ -285,6 +286,9 @@ fn set_there(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node
 /// For people at a prompt: replaces all siblings the coordinator sees with one value.
 fn resolve(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) -> Done {
     let (key, how) = (arguments.get(1), arguments.word(2));
+    if how == "TYPE" && arguments.len() == 4 {
+        return keep_type(key, &arguments.text(3), keys);
+    }
     let takes = if how == "PICK" || how == "VALUE" { 1 } else { 0 };
     let cell = match arguments.len() - (3 + takes).min(arguments.len()) {
         0 => CellId::value(),
@@ -298,7 +302,7 @@ fn resolve(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>)
         reading::siblings(live).into_iter().map(|sibling| sibling.value.into_owned()).collect()
     });
     if siblings.is_empty() {
-        return Err(Reply::error("ERR no such key: there is nothing to decide").into());
+        return Err(nothing_to_decide().into());
     }
     let weigh = |value: &Vec<u8>| parse_float(value).unwrap_or(f64::NAN);
     let by_weight = |x: &&Vec<u8>, y: &&Vec<u8>| weigh(x).total_cmp(&weigh(y));
@@ -323,6 +327,37 @@ fn resolve(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>)
     let put = Write::Put(cell.kind, vec![(ByteString(cell.name.clone()), ByteString::from(value))]);
     let written = keys.write(key, &put)?;
     Ok(Reply::Array(vec![node.seals.seal(&written.own, key, &cell), Reply::Integer(1)]))
+}
+
+/// Of a key that was written as several types at once, removes what the coordinator sees of all but one; says how many
+/// cells that were.
+fn keep_type(key: &[u8], wanted: &str, keys: &mut Keys<'_, '_>) -> Done {
+    let mut cells = keys.read(key, &Read::All)?.cells;
+    cells.retain(|(id, cell)| id.kind.makes_key() && reading::is_present(&cell.live));
+    let types: BTreeSet<&str> = cells.iter().map(|(id, _)| type_name(id.kind)).collect();
+    let Some(kept) = types.iter().find(|name| name.eq_ignore_ascii_case(wanted)) else {
+        return Err(match Vec::from_iter(types).join(", ") {
+            none if none.is_empty() => nothing_to_decide(),
+            types => Reply::error(format!("ERR TYPE takes one of the types that the key has: {types}")),
+        }
+        .into());
+    };
+    cells.retain(|(id, _)| type_name(id.kind) != *kept);
+    if cells.iter().map(|(id, _)| REMOVAL_BYTES + key.len() + id.name.len()).sum::<usize>() > CELLS_TIMES_KEY_BYTES {
+        let why = format!(
+            "ERR {} cells are too many to go at once: DEL the key, and write anew what is to stay",
+            cells.len()
+        );
+        return Err(Reply::error(why).into());
+    }
+    for (id, cell) in &cells {
+        keys.write(key, &Write::RemoveObserved(id.clone(), Box::new(Observed::of(cell))))?;
+    }
+    Ok(Reply::count(cells.len()))
+}
+
+fn nothing_to_decide() -> Reply {
+    Reply::error("ERR no such key: there is nothing to decide")
 }
 
 /// Waits until the cell has something that the context has not seen, and shows it as DOT.GET does; nil if the time is

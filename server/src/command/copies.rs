@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use replica::{Answer, CellId, CellKind, CellState, Keys, Observed, Operation, Read, Write};
+use replica::{Answer, CellKind, Keys, Observed, Operation, Read, Write};
 
 use crate::command::refusal::{Done, after_a_part, refusal};
 use crate::command::requests::{Asker, call, call_at, check_name, request};
@@ -125,11 +125,7 @@ fn transfer(arguments: &Arguments<'_>, session: &Session, node: &Arc<Node>, tran
         let event = if transfer.moves { "rename_to" } else { "copy_to" };
         let put = Call::StoreAs(event.to_owned(), to.clone().into(), Box::new(dump), transfer.conditions);
         // Removed is what was copied: what somebody else writes under the old name meanwhile stays there.
-        let observed = |(id, cell): (CellId, CellState)| {
-            let seen = crdt::reading::tallies(&cell.live).reset();
-            (id, Observed { context: cell.live.dots().copied().collect(), seen })
-        };
-        let removed = found.cells.into_iter().map(observed).collect();
+        let removed = found.cells.into_iter().map(|(id, cell)| (id, Observed::of(&cell))).collect();
         let removal = Call::ForgetAs("rename_from".to_owned(), from_key.clone().into(), removed);
         call_at(&to, &put, &asker, node).then(move |reply, node| match reply {
             Reply::Integer(1) if transfer.moves => {

@@ -309,6 +309,7 @@ impl Outcome<'_, '_> {
                 let before = self.of(first).and_then(|changed| changed.before.kind);
                 before.and_then(removal).into_iter().for_each(|event| tell(event, first));
             }
+            "DOT.RESOLVE" if self.arguments.is(2, "TYPE") => if_so(counted, "resolved"),
             "DOT.RESOLVE" | "DOT.SET" if self.wrote => {
                 let is_field = self.of(first).is_some_and(|changed| changed.after.kind == Some(CellKind::Field));
                 tell(if is_field { "hset" } else { "set" }, first);

@@ -6,7 +6,7 @@ use replica::{Answer, CellId, CellKind, Context, NodeId, Operation, OwnerReport,
 
 use crate::command::{Arguments, check_name, refusal, request};
 use crate::gather::Step;
-use crate::merges::{dot_name, type_name};
+use crate::merges::dot_name;
 use crate::node::Node;
 use crate::resp::Reply;
 use crate::session::Session;
@@ -54,7 +54,7 @@ fn owner(node: NodeId, report: Option<&OwnerReport>, known: &Context, view: &Vie
     if let Some(report) = report {
         let cells = report.cells.iter().map(|(id, dots)| {
             let dots = dots.iter().map(|dot| text(dot_name(dot, view))).collect();
-            Reply::map([(text("cell"), text(cell_name(id))), (text("dots"), Reply::Array(dots))])
+            Reply::map([(text("cell"), Reply::bulk(cell_name(id))), (text("dots"), Reply::Array(dots))])
         });
         pairs.extend([
             (text("filling"), Reply::Integer(report.filling.into())),
@@ -70,17 +70,19 @@ fn owner(node: NodeId, report: Option<&OwnerReport>, known: &Context, view: &Vie
     Reply::map(pairs)
 }
 
-fn cell_name(id: &CellId) -> String {
-    match id.kind {
+/// Members and fields stand in it byte by byte, so that they can be asked for.
+fn cell_name(id: &CellId) -> Vec<u8> {
+    let text = match id.kind {
+        CellKind::Member => return [b"member ", &id.name[..]].concat(),
+        CellKind::Field => return [b"field ", &id.name[..], b" of the hash"].concat(),
+        CellKind::Score => return [b"member ", &id.name[..], b" of the zset"].concat(),
         CellKind::Value => "value".to_owned(),
-        CellKind::Member => format!("member {}", String::from_utf8_lossy(&id.name)),
-        CellKind::Field => format!("field {} of the {}", String::from_utf8_lossy(&id.name), type_name(id.kind)),
-        CellKind::Score => format!("member {} of the zset", String::from_utf8_lossy(&id.name)),
         CellKind::Item => format!("element {}", id.name.iter().map(|byte| format!("{byte:02x}")).collect::<String>()),
         CellKind::Deadline => "deadline".to_owned(),
         CellKind::Note => format!("note {}", id.name.escape_ascii()),
         CellKind::Entry => EntryId::from_name(&id.name).map_or_else(String::new, |id| format!("entry {id}")),
-    }
+    };
+    text.into_bytes()
 }
 
 /// A context as people read it: `a.470123:1-7 a.470123:9 b..470123:3`, of which the last is all of `b` up to that

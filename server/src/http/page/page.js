@@ -286,7 +286,7 @@ async function show(key, isNamed = false) {
   const parts = [element("h3", { tabindex: "-1" }, named(key))];
   try {
     const explained = await command("DOT.EXPLAIN", key);
-    parts.push(...(await contents(key, cellNames(explained))), ...owners(explained));
+    parts.push(...(await contents(key, cellsOf(explained))), ...owners(explained));
   } catch (error) {
     parts.push(element("p", { class: "bad" }, error.message));
   }
@@ -327,28 +327,36 @@ function showNamed() {
   try { show(decodeURIComponent(location.hash.slice(1)), true); } catch { trouble("The address names no key: a % stands for itself as %25."); }
 }
 
-/** The names of a key's cells, with how many siblings each has at most. */
-function cellNames({ owners }) {
-  const names = new Map();
-  for (const { cells } of owners) {
-    for (const { cell, dots } of Array.isArray(cells) ? cells : []) names.set(cell, Math.max(names.get(cell) || 0, dots.length));
+/** How DOT.EXPLAIN names the cells of each type; in brackets, the field or member whose siblings can be decided between. */
+const CELLS = [["string", /^value$/], ["hash", /^field (.*) of the hash$/s], ["zset", /^member (.*) of the zset$/s],
+  ["set", /^member /], ["list", /^element /], ["stream", /^entry /]];
+
+/** The type of a cell, and its field or member: a text, or bytes as commands take them. */
+function cellOf(name) {
+  const isText = typeof name === "string";
+  for (const [type, pattern] of CELLS) {
+    const [isIt, part] = (isText ? name : atob(name.base64)).match(pattern) || [];
+    if (isIt) return { type, part: isText || part === undefined ? part : { base64: btoa(part) } };
   }
-  return names;
+  return {};
 }
 
-/** Types that were written at once, of which commands see the first: a string may be kept, or what is beside it. */
-function types(key, names) {
-  const of = (name) => (name === "value" ? "string" : name.endsWith(" of the hash") ? "hash" : name.endsWith(" of the zset") ? "sorted set"
-    : name.startsWith("member ") ? "set" : name.startsWith("element ") ? "list" : name.startsWith("entry ") ? "stream" : null);
-  const all = [...new Set([...names.keys()].map(of).filter(Boolean))];
+/** A key's cells, with how many siblings each has at most. */
+function cellsOf({ owners }) {
+  const all = new Map();
+  for (const { cell, dots } of owners.flatMap(({ cells }) => cells ?? [])) {
+    all.set(shown(cell), { ...cellOf(cell), count: Math.max(all.get(shown(cell))?.count ?? 0, dots.length) });
+  }
+  return [...all.values()];
+}
+
+/** Types that were written at once, of which commands see the first, with a button for each that keeps it alone. */
+function types(key, known) {
+  const all = [...new Set(known.map(({ type }) => type).filter(Boolean))];
   if (all.length < 2) return null;
-  const keep = (what, how) => element("button", { type: "button", onclick: () => change(key, how) }, `keep the ${what}`);
-  const others = all.filter((type) => type !== "string").join(" and ");
-  const choices = all.includes("string")
-    ? [keep(others, async () => command("DOT.DEL", key, (await command("DOT.GET", key)).context))] : [];
-  // Of several it has to be decided which one, first.
-  if (names.get("value") === 1) choices.unshift(keep("string", async () => command("SET", key, await command("GET", key), "KEEPTTL")), " ");
-  return element("p", { class: "warn" }, `Written as several types at once: ${all.join(", ")}. The table of owners has all of it. `, ...choices);
+  const keep = (type) => element("button", { type: "button", onclick: () => change(key, () => command("DOT.RESOLVE", key, "TYPE", type)) }, `keep the ${type}`);
+  return element("p", { class: "warn" }, `Written as several types at once: ${all.join(", ")}. The table of owners has all of it.`,
+    ...all.flatMap((type) => [" ", keep(type)]));
 }
 
 /** Does something to the key, and shows what came of it. */
@@ -379,15 +387,14 @@ async function life(key, type) {
 }
 
 /** Fields of a hash, and scores of a sorted set, that were written without knowing of each other, each with its siblings. */
-async function conflicting(key, names) {
+async function conflicting(key, known) {
   const made = [];
-  for (const [name, count] of names) {
-    const [, kind, part] = name.match(/^(field|member) (.*) of the (?:hash|zset)$/s) || [];
+  for (const { type, part, count } of known) {
     if (count < 2 || part === undefined) continue;
-    const seen = await command("DOT.GET", key, kind.toUpperCase(), part);
+    const seen = await command("DOT.GET", key, type === "hash" ? "FIELD" : "MEMBER", part);
     if (seen.siblings.length < 2) continue;
-    const keep = kind === "field" ? (value) => command("DOT.SET", key, seen.context, value, "FIELD", part) : (score) => command("ZADD", key, score, part);
-    made.push(element("p", { class: "warn" }, `${part} has ${seen.siblings.length} siblings: they were written without knowing of each other.`),
+    const keep = type === "hash" ? (value) => command("DOT.SET", key, seen.context, value, "FIELD", part) : (score) => command("ZADD", key, score, part);
+    made.push(element("p", { class: "warn" }, `${shown(part)} has ${seen.siblings.length} siblings: they were written without knowing of each other.`),
       ...several(seen.siblings, (sibling) => change(key, () => keep(sibling.value))));
   }
   return made;
@@ -407,14 +414,14 @@ function siblingOf(sibling, keep) {
       keep ? element("button", { type: "button", onclick: keep }, "keep this one") : null));
 }
 
-async function contents(key, names) {
+async function contents(key, known) {
   const type = await command("TYPE", key);
   if (type === "none") return [element("p", { class: "quiet" }, "There is nothing under this name (any more).")];
-  const about = [await life(key, type), types(key, names)].filter(Boolean);
+  const about = [await life(key, type), types(key, known)].filter(Boolean);
   if (type !== "string") {
     const read = { hash: ["HGETALL"], set: ["SMEMBERS"], list: ["LRANGE", 0, -1], zset: ["ZRANGE", 0, -1, "WITHSCORES"],
       stream: ["XREVRANGE", "+", "-", "COUNT", ROWS_SHOWN] }[type];
-    return [...about, ...await conflicting(key, names), cells(type, await command(read[0], key, ...read.slice(1)))];
+    return [...about, ...await conflicting(key, known), cells(type, await command(read[0], key, ...read.slice(1)))];
   }
   const seen = await command("DOT.GET", key);
   if (key === chosen) chosenDots = dotsOf(seen);
@@ -450,7 +457,7 @@ function cells(type, value) {
 function owners({ slot, partition, owners: all, ...rest }) {
   const order = rest["preference-list"] || [];
   const told = element("p", { class: "quiet" }, `slot ${slot}, partition ${partition}, preference list ${order.join(", ")}`);
-  const cells = (list) => list.map(({ cell, dots }) => `${cell}: ${dots.join(" ")}`).join("\n");
+  const cells = (list) => list.map(({ cell, dots }) => `${shown(cell)}: ${dots.join(" ")}`).join("\n");
   const rows = all.map((owner) => ({
     ...owner, reachable: owner.reachable ? "yes" : "no", cells: Array.isArray(owner.cells) ? cells(owner.cells) : owner.cells,
   }));

@@ -44,6 +44,8 @@ fn with_a_quorum_for_conditions_a_lock_is_granted_once() {
     let said =
         pipeline(&mut at_b, &["SET order a EX 100", "SET order b", "SET gone v NX", "DEL gone", "MGET order gone"]);
     assert_eq!(said.last().unwrap(), "b\n(nil)");
+    let of_all = at_b.run("DOT.WITH PR 3 SET asked y NX");
+    assert!(of_all.starts_with("NOQUORUM"), "who wants more than a majority asked gets no less: {of_all}");
     at_b.run("SET {t}taken y");
     let locks: Vec<String> = (0..100).map(|n| format!("SET lock{n} y NX PX 60000")).collect();
     locks.iter().for_each(|lock| assert_eq!(at_b.run(lock), "OK"));
@@ -274,4 +276,35 @@ fn a_member_of_a_sorted_set_is_shown_and_removed_with_its_context() {
     let token = lines[1].to_owned();
     assert!(client.run(&format!("DOT.DEL z {token} MEMBER m")).ends_with("\n0"));
     assert_eq!(client.run("ZRANGE z 0 -1"), "n");
+}
+
+#[test]
+fn of_types_that_were_written_at_once_either_can_be_kept() {
+    let three = Three::start();
+    let (mut at_a, mut at_b) = (three.client(0), three.client(1));
+    at_a.run("DOT.FAULT CUT a");
+    at_a.until("INFO Dotted", |info| info.contains("alive:a\r\n"));
+    for key in ["shown", "hidden"] {
+        assert_eq!(
+            (at_a.run(&format!("SADD {key} x y")), at_b.run(&format!("HINCRBY {key} f 7"))),
+            ("2".into(), "7".into())
+        );
+    }
+    at_b.run("EXPIRE hidden 1000");
+    at_b.run("DOT.FAULT HEAL");
+    for key in ["shown", "hidden"] {
+        let has_all = |told: &str| told.matches("field f").count() == 3 && told.matches("member y").count() == 3;
+        at_b.until(&format!("DOT.EXPLAIN {key}"), has_all);
+    }
+    assert_eq!(at_b.run("DOT.RESOLVE shown TYPE list"), "ERR TYPE takes one of the types that the key has: hash, set");
+    assert_eq!(at_b.run("DOT.RESOLVE none TYPE set"), "ERR no such key: there is nothing to decide");
+    let decided = [
+        "DOT.RESOLVE shown TYPE set",
+        "DOT.RESOLVE hidden TYPE HASH",
+        "SCARD shown",
+        "HGET hidden f",
+        "PERSIST hidden",
+    ];
+    assert_eq!(decided.map(|command| at_b.run(command)), ["1", "2", "2", "7", "1"]);
+    at_a.until("DOT.CONFLICTS 0 COUNT 10000", |found| found == "0");
 }
