@@ -11,6 +11,8 @@
 //! - Of all assignments that keep to this, one that leaves most replicas where they are: a flow of least cost from
 //!   partitions through zones to nodes, where a replica that moves costs 1. (Garage's layouts, Dynamo section 6.2
 //!   strategy 3; the flow is computed by the primal-dual method.)
+//! - Of those, one drawn by hashes. The flow takes the first way that is as good as any: in the order of their numbers the same
+//!   nodes would be together again and again, and two that fail would take the majority from twice as many partitions.
 
 mod flow;
 
@@ -225,20 +227,21 @@ fn assign(
     for (node, share) in fair.iter().enumerate() {
         flow.arc(node_at(node), sink, (share - 1e-6).ceil() as u32, 0);
     }
-    let mut used = Vec::with_capacity(partitions * nodes.len());
-    for partition in PartitionId::all() {
-        let at = usize::from(partition.number());
+    let seed = nodes.iter().fold(0, |seed, (node, _)| mix(seed ^ hash_of(node.0.as_bytes())));
+    let (all, mut used) = (Vec::from_iter(PartitionId::all()), vec![0; partitions * nodes.len()]);
+    for at in shuffled(partitions, seed) {
+        let seed = mix(!seed ^ at as u64);
         flow.arc(source, partition_at(at), each as u32, 0);
-        for zone in 0..zones {
+        for zone in shuffled(zones, seed) {
             flow.arc(partition_at(at), zone_at(at, zone), 1, 0);
             if in_zone > 1 {
                 flow.arc(partition_at(at), zone_at(at, zone), in_zone as u32 - 1, SHARED_ZONE);
             }
         }
-        let kept = before.of(partition);
-        for (number, (node, _)) in nodes.iter().enumerate() {
-            let cost = i32::from(!kept.contains(node));
-            used.push(flow.arc(zone_at(at, zone_of[number]), node_at(number), 1, cost));
+        let kept = before.of(all[at]);
+        for number in shuffled(nodes.len(), !seed) {
+            let cost = i32::from(!kept.contains(&nodes[number].0));
+            used[at * nodes.len() + number] = flow.arc(zone_at(at, zone_of[number]), node_at(number), 1, cost);
         }
     }
     let proof = flow.run(source, sink);
@@ -248,6 +251,13 @@ fn assign(
         owned.map(|(number, _)| number).collect()
     });
     owners.collect()
+}
+
+/// The numbers below `count` in an order that the seed decides (Fisher and Yates).
+fn shuffled(count: usize, seed: u64) -> Vec<usize> {
+    let mut order = Vec::from_iter(0..count);
+    (1..count).for_each(|at| order.swap(at, (mix(seed ^ at as u64) % (at as u64 + 1)) as usize));
+    order
 }
 
 /// What has to be copied to come from one assignment to another.
@@ -397,5 +407,20 @@ mod tests {
         let planned = plan(&roles(4, 2, |_| 1), 3, &Owners::default());
         assert_eq!(planned.violations, ["2 zones for 3 replicas: a zone holds up to 2 replicas of a partition"]);
         assert_eq!(plan(&Roles::new(), 3, &Owners::default()).violations.len(), 1);
+    }
+
+    /// The story: of nine nodes that had joined one by one, two shared a fifth of all partitions, and others none.
+    #[test]
+    fn any_two_nodes_share_about_as_much_as_any_other_two() {
+        let grown = (1..=9).fold(Owners::default(), |before, nodes| plan(&roles(nodes, 1, |_| 1), 3, &before).owners);
+        for owners in [grown, plan(&roles(9, 1, |_| 1), 3, &Owners::default()).owners] {
+            for (one, other) in (0..9).flat_map(|one| (0..one).map(move |other| (node(one), node(other)))) {
+                let shared = PartitionId::all()
+                    .map(|it| owners.of(it))
+                    .filter(|it| it.contains(&one) && it.contains(&other))
+                    .count();
+                assert!((55..=115).contains(&shared), "{shared}, where a twelfth is 85");
+            }
+        }
     }
 }
