@@ -336,7 +336,7 @@ impl Core {
         let turned = before.as_ref().map(|before| &before.alive ^ &view.alive).unwrap_or_default();
         self.formers.keep(|node| roster.runs.contains_key(node));
         self.on_the_way.keep(|node| view.alive.contains(node));
-        let has_skipped = before.as_ref().is_some_and(|it| view.members.layouts.skip_some_of(&it.members.layouts));
+        let has_skipped = before.as_ref().is_some_and(|it| view.members.hide_owners_from(&it.members));
         for partition in self.share().collect::<Vec<_>>() {
             let (were, replicas) = (before.as_ref().map(|before| before.replicas(partition)), view.replicas(partition));
             if were != Some(replicas) || replicas.all().any(|node| turned.contains(&node)) {

@@ -239,7 +239,13 @@ fn check_versions(seen: &[Seen], findings: &mut Findings) {
 
 fn check_layout(layout: &OwnedFrame, findings: &mut Findings) {
     let layouts = named(layout, "layouts").map_or(0, |layouts| items(layouts).len());
+    let bears = |node: &&OwnedFrame| named(node, "capacity").is_some_and(|capacity| number(capacity) > 0);
+    let (bearing, idle): (Vec<_>, Vec<_>) = nodes(layout).iter().partition(bears);
     match layouts {
+        _ if is_automatic(layout) && !idle.is_empty() => findings.warn(format!(
+            "{0} has not been given its share: that takes most members answering, and of this release; or: dotted join {0} --yes",
+            field(idle[0], "node")
+        )),
         _ if is_automatic(layout) => findings.ok("placement is automatic: every member bears the same"),
         1 => findings.ok("one layout is committed"),
         several => findings.warn(format!(
@@ -262,8 +268,6 @@ fn check_layout(layout: &OwnedFrame, findings: &mut Findings) {
         });
     }
     let replicas = named(layout, "replicas").map_or(0, number);
-    let bears = |node: &&&OwnedFrame| named(node, "capacity").is_some_and(|capacity| number(capacity) > 0);
-    let (bearing, idle): (Vec<_>, Vec<_>) = nodes(layout).iter().partition(|node| bears(&node));
     if (bearing.len() as i64) < replicas {
         let first = idle.first().and_then(|node| named(node, "node")).map(text);
         findings.warn(format!(

@@ -211,3 +211,20 @@ fn a_dead_node_holds_up_no_partition_but_its_own() {
         assert_eq!(client.run(&format!("GET key{n}")), format!("v{n}"));
     }
 }
+
+#[test]
+fn shares_of_those_who_join_are_exact_and_a_dead_member_blocks_only_what_it_has_owned() {
+    let dirs: Vec<_> = (0..6).map(|_| tempfile::tempdir().unwrap()).collect();
+    let mut nodes = cluster(&dirs[..5]);
+    let mut client = nodes[0].client();
+    client.until("DOT.LAYOUT SHOW", |shown| of_nodes(shown, "serving").iter().all(|it| matches!(it, Some(612..=615))));
+    until_settled(&nodes.iter().collect::<Vec<_>>(), "automatic");
+    let is_elsewhere = |key: &String| !client.run(&format!("DOT.EXPLAIN {key}")).lines().any(|line| line == "n1");
+    let keys: Vec<String> = (0..150).map(|n| format!("key{n}")).filter(is_elsewhere).collect();
+    nodes[1].kill();
+    let sixth = Process::serve(dirs[5].path(), &["--join", &nodes[0].peer_address(), "--name", "n5"]);
+    sixth.client().until("DOT.LAYOUT SHOW", |shown| value(shown, "n5", "serving") == "512");
+    for key in keys {
+        sixth.client().until(&format!("DOT.WITH STRICT W 3 SET {key} v"), |reply| reply == "OK");
+    }
+}
