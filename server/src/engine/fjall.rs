@@ -15,7 +15,7 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering as AtomicOrdering};
 use std::sync::{Mutex, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
-use fjall::{Database, Keyspace, KeyspaceCreateOptions, PersistMode};
+use fjall::{AbstractTree as _, Database, Keyspace, KeyspaceCreateOptions, PersistMode};
 use replica::merge_scan;
 
 use super::journal::Journals;
@@ -274,8 +274,9 @@ impl Engine for Fjall {
     }
 
     fn scrub(&self, pace: &mut Pace<'_>) -> Result<(), EngineError> {
+        let in_tables = || self.on_tree(|tree| Ok(tree.records.tree.get_highest_persisted_seqno())).ok().flatten();
         let mut read = || match self.get(NOTE)?.and_then(|record| Note::unseal(&record)) {
-            Some(last) => scrub(&self.folder, &last, pace),
+            Some(last) => scrub(&self.folder, &last, in_tables, pace),
             None => Ok(()),
         };
         // If the journal of the last batch has gone, the first one that is met may be in the writing. Damage stays.

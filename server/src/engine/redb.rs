@@ -64,8 +64,7 @@ impl Redb {
         std::fs::create_dir_all(folder)?;
         let mut builder = Database::builder();
         builder.set_cache_size(CACHE_BYTES).set_check_integrity_on_open(true);
-        let file = File::options().read(true).write(true).create(true).truncate(false).open(file(folder))?;
-        let pages = Pages::new(file).map_err(opening)?;
+        let pages = Pages::open(file(folder)).map_err(opening)?;
         let database = builder.create_with_backend(pages.clone()).map_err(opening)?;
         let engine = Self { database, pages: Some(pages) };
         // So that there is a table to read.

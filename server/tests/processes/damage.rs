@@ -369,3 +369,15 @@ fn a_key_whose_value_is_cut_off_is_named() {
     fs::write(&journal, &bytes[..bytes.windows(5).position(|word| word == b"-and-").unwrap()]).unwrap();
     Process::serve(folder.path(), &[]).until_logged("keys that have lost something: cart");
 }
+
+#[test]
+fn a_scrub_notices_a_file_that_was_removed_under_a_running_node() {
+    for engine in ["fjall", "redb"] {
+        let folder = tempfile::tempdir().unwrap();
+        let node = Process::serve(folder.path(), &["--engine", engine]);
+        assert_eq!(node.client().run("SET cart milk"), "OK");
+        fs::remove_file(records_file(folder.path(), engine)).unwrap();
+        let said = refused(&dotted(&["scrub", "--wait", "--node", &node.address]));
+        assert!(said.contains("damaged records were met"), "{engine}: {said}");
+    }
+}

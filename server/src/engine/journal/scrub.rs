@@ -15,13 +15,20 @@ use crate::engine::{EngineError, Pace};
 /// What is read at once, unless a batch is longer.
 const PIECE_BYTES: usize = 256 * 1024;
 
-/// Reads every batch that is still in a journal, up to the one of this note.
+/// Reads every batch that is still in a journal, up to the one of this note. That one need be in none if
+/// `in_tables`, the greatest sequence number there, has reached it; this is asked for when the journals are open, as one goes only after its table has come.
 ///
 /// # Errors
 /// [`EngineError::Damaged`] if one is not whole, out of its order, or missing.
-pub(in crate::engine) fn scrub(folder: &Path, last: &Note, pace: &mut Pace<'_>) -> Result<(), EngineError> {
+pub(in crate::engine) fn scrub(
+    folder: &Path,
+    last: &Note,
+    in_tables: impl Fn() -> Option<u64>,
+    pace: &mut Pace<'_>,
+) -> Result<(), EngineError> {
     let mut before: Option<Batch> = None;
-    for file in open_all(folder)? {
+    let (files, in_tables) = (open_all(folder)?, in_tables());
+    for file in files {
         let mut journal = Batches { file, unread: Vec::new(), at: 0 };
         while let Some(batch) = journal.next(last.store, pace)? {
             let follows =
@@ -38,8 +45,7 @@ pub(in crate::engine) fn scrub(folder: &Path, last: &Note, pace: &mut Pace<'_>) 
             return Err(damaged_behind(before));
         }
     }
-    // Where there is none, all are in tables.
-    if before.is_some() { Err(damaged_behind(before)) } else { Ok(()) }
+    if before.is_none() && in_tables >= Some(last.place) { Ok(()) } else { Err(damaged_behind(before)) }
 }
 
 fn damaged_behind(whole: Option<Batch>) -> EngineError {

@@ -6,26 +6,29 @@
 use std::fs::File;
 use std::io;
 use std::ops::Bound;
+use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use redb::backends::FileBackend;
 use redb::{BackendError, DatabaseError, StorageBackend};
 
-use crate::engine::{EngineError, Pace};
+use crate::engine::{EngineError, Pace, gone};
 
 const PAGE_BYTES: usize = 4096;
 
 /// The file, as redb and the scrub share it.
 #[derive(Clone, Debug)]
 pub(super) struct Pages {
+    path: PathBuf,
     file: Arc<FileBackend>,
     /// By the number of the page. Held while one is written, so that the scrub never sees half of that.
     sums: Arc<Mutex<Vec<Option<u32>>>>,
 }
 
 impl Pages {
-    pub(super) fn new(file: File) -> Result<Self, DatabaseError> {
-        Ok(Self { file: Arc::new(FileBackend::new(file)?), sums: Arc::default() })
+    pub(super) fn open(path: PathBuf) -> Result<Self, DatabaseError> {
+        let file = File::options().read(true).write(true).create(true).truncate(false).open(&path)?;
+        Ok(Self { path, file: Arc::new(FileBackend::new(file)?), sums: Arc::default() })
     }
 
     fn sums(&self) -> MutexGuard<'_, Vec<Option<u32>>> {
@@ -34,6 +37,9 @@ impl Pages {
 
     /// Holds each page against its checksum.
     pub(super) fn scrub(&self, pace: &mut Pace<'_>) -> Result<(), EngineError> {
+        if !self.path.try_exists()? {
+            return Err(gone());
+        }
         let (mut page, count) = ([0; PAGE_BYTES], self.sums().len());
         for number in 0..count {
             let sums = self.sums();
