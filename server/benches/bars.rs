@@ -2,7 +2,7 @@
 //! memory, overload, and latency beside a node that stalls. One run on one machine.
 //!
 //! `cargo bench -p server --bench bars [-- part of a name ..]` (needs Debian's packages redis-server and redis-tools;
-//! about five minutes for everything). Both servers promise the same: `everysec` is `appendfsync everysec` beside
+//! about seven minutes for everything). Both servers promise the same: `everysec` is `appendfsync everysec` beside
 //! `--durability interval`, `always` is `appendfsync always` beside `--durability always`. A line per figure,
 //! tab-separated: name, ours, peer or bar, ratio.
 
@@ -84,8 +84,11 @@ fn beside_redis(chosen: &Chosen, directory: &Path, promise: &str, durability: &s
     let redis = redis(directory, promise);
     let (one, port, _) = dotted(&directory.join("one"), &["--durability", durability]);
     for (name, load) in loads {
-        let (ours, our_cpu) = load.run(port, &[one.0.id()]);
-        let (theirs, their_cpu) = load.run(REDIS_PORT, &[redis.0.id()]);
+        // In turns, as a shared machine's speed drifts: the pair with the middle ratio counts.
+        let mut pairs = [(); 3].map(|()| (load.run(port, &one), load.run(REDIS_PORT, &redis)));
+        let ratio = |((ours, _), (theirs, _)): &((f64, f64), (f64, f64))| ours / theirs;
+        pairs.sort_by(|one, other| ratio(one).total_cmp(&ratio(other)));
+        let ((ours, our_cpu), (theirs, their_cpu)) = pairs[1];
         println!("{name}\t{ours:.0}/s\t{theirs:.0}/s\t{:.2}", ours / theirs);
         println!("cpu-{name}\t{our_cpu:.2} us\t{their_cpu:.2} us\t{:.2}", our_cpu / their_cpu);
     }
@@ -159,15 +162,15 @@ fn three_nodes(chosen: &Chosen, directory: &Path) {
         wait_for(*port, "\r\nmembers:3\r\n");
         wait_for(*port, "\r\npartitions_serving:1024\r\n");
     });
+    let _redis = redis(directory, "everysec");
     for (name, command, bar) in [(names[0], "set", THREE_NODES_SET), (names[1], "get", THREE_NODES_GET)] {
         if chosen.has(name) {
             let load = Load { command, pipeline: 1, value_bytes: 100, keys: 100_000, clients: 17 };
-            let ours = std::thread::scope(|scope| {
-                let running: Vec<_> =
-                    nodes.iter().map(|(_, port)| scope.spawn(move || load.requests_per_second(*port))).collect();
-                running.into_iter().map(|run| run.join().expect("redis-benchmark runs")).sum::<f64>()
-            });
+            let ours = load.together(nodes.iter().map(|(_, port)| *port));
             println!("{name}\t{ours:.0}/s\t{bar:.0}/s\t{:.2}", ours / bar);
+            // The bar is of another machine. This says what the same clients get here where nothing is replicated.
+            let theirs = load.together([REDIS_PORT; 3]);
+            println!("{name}-by-one-redis\t{ours:.0}/s\t{theirs:.0}/s\t{:.2}", ours / theirs);
         }
     }
     if chosen.has(names[2]) {
@@ -305,18 +308,20 @@ struct Load {
 }
 
 impl Load {
-    /// The better of two runs: commands per second, and microseconds of the servers' CPU per command.
-    fn run(self, port: u16, processes: &[u32]) -> (f64, f64) {
-        let mut runs: Vec<(f64, f64)> = (0..2)
-            .map(|_| {
-                let before: f64 = processes.iter().map(|process| cpu_seconds(*process)).sum();
-                let rate = self.requests_per_second(port);
-                let after: f64 = processes.iter().map(|process| cpu_seconds(*process)).sum();
-                (rate, (after - before) * 1e6 / f64::from(self.requests()))
-            })
-            .collect();
-        runs.sort_by(|x, y| y.0.total_cmp(&x.0));
-        runs[0]
+    /// Commands per second, and microseconds of the server's CPU per command.
+    fn run(self, port: u16, server: &Server) -> (f64, f64) {
+        let before = cpu_seconds(server.0.id());
+        let rate = self.requests_per_second(port);
+        (rate, (cpu_seconds(server.0.id()) - before) * 1e6 / f64::from(self.requests()))
+    }
+
+    /// Commands per second of all these ports, each under this load at the same time.
+    fn together(self, ports: impl IntoIterator<Item = u16>) -> f64 {
+        std::thread::scope(|scope| {
+            let running: Vec<_> =
+                ports.into_iter().map(|port| scope.spawn(move || self.requests_per_second(port))).collect();
+            running.into_iter().map(|run| run.join().expect("redis-benchmark runs")).sum()
+        })
     }
 
     fn requests(self) -> u32 {
