@@ -402,6 +402,12 @@ impl Answer {
 }
 
 impl Found {
+    /// Every type that the key has, the one that it shows first.
+    pub fn kinds(&self) -> impl Iterator<Item = CellKind> + '_ {
+        let is_hidden = |kind: &CellKind| self.counts.of(*kind) > 0 && self.kind != Some(*kind);
+        self.kind.into_iter().chain(CellKind::COLLECTIONS.into_iter().filter(is_hidden))
+    }
+
     /// The state of a cell.
     #[must_use]
     pub fn cell(&self, id: &CellId) -> Option<&CellState> {

@@ -33,7 +33,7 @@ fn accesses(command: &Command, arguments: &Arguments<'_>) -> (Access, Access) {
     let all = |access| (access, access);
     match command.name {
         "EXISTS" | "TOUCH" | "TYPE" | "HEXISTS" | "HLEN" | "HSTRLEN" | "LLEN" | "SCARD" | "SISMEMBER" | "STRLEN"
-        | "XLEN" | "ZCARD" | "WATCH" | "OBJECT" | "MEMORY" | "DOT.EXPLAIN" => all(Access::NONE),
+        | "XLEN" | "ZCARD" | "WATCH" | "OBJECT" | "MEMORY" | "DOT.EXPLAIN" | "DOT.TYPES" => all(Access::NONE),
         "COPY" => (Access::READ, Access::WRITE),
         "RENAME" | "RENAMENX" | "SMOVE" | "LMOVE" | "BLMOVE" | "RPOPLPUSH" | "BRPOPLPUSH" => {
             (Access::BOTH, Access::WRITE)

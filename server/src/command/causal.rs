@@ -1,6 +1,5 @@
 //! What concurrency did, to be seen and steered: siblings, contexts, conflicts.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -89,6 +88,7 @@ pub(super) static COMMANDS: &[Command] = &[
         "cursor [MATCH p] [COUNT n]: keys with siblings or several types.",
         conflicts,
     ),
+    here("DOT.TYPES", 2, &["readonly", "fast"], ONE_KEY, "dot", "key: every type that it was written as, the one that commands see first.", types),
     here("DOT.EXPLAIN", 2, &["readonly"], ONE_KEY, "dot", "key: its owners, and where each stands.", explain::run),
     here(
         "DOT.MODE",
@@ -286,8 +286,10 @@ fn set_there(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node
 /// For people at a prompt: replaces all siblings the coordinator sees with one value.
 fn resolve(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) -> Done {
     let (key, how) = (arguments.get(1), arguments.word(2));
-    if how == "TYPE" && arguments.len() == 4 {
-        return keep_type(key, &arguments.text(3), keys);
+    match (how.as_str(), arguments.len()) {
+        ("TYPE", 4) => return keep_type(key, &arguments.text(3), keys),
+        ("TYPE", _) => return Err(Reply::syntax_error().into()),
+        _ => {}
     }
     let takes = if how == "PICK" || how == "VALUE" { 1 } else { 0 };
     let cell = match arguments.len() - (3 + takes).min(arguments.len()) {
@@ -329,20 +331,25 @@ fn resolve(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>)
     Ok(Reply::Array(vec![node.seals.seal(&written.own, key, &cell), Reply::Integer(1)]))
 }
 
+fn types(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
+    read(session, node, arguments.get(1), Read::Summary, |found| {
+        Reply::Array(found.kinds().map(|kind| Reply::copied(type_name(kind).as_bytes())).collect())
+    })
+}
+
 /// Of a key that was written as several types at once, removes what the coordinator sees of all but one; says how many
 /// cells that were.
 fn keep_type(key: &[u8], wanted: &str, keys: &mut Keys<'_, '_>) -> Done {
-    let mut cells = keys.read(key, &Read::All)?.cells;
-    cells.retain(|(id, cell)| id.kind.makes_key() && reading::is_present(&cell.live));
-    let types: BTreeSet<&str> = cells.iter().map(|(id, _)| type_name(id.kind)).collect();
+    let found = keys.read(key, &Read::All)?;
+    let (types, mut cells) = (Vec::from_iter(found.kinds().map(type_name)), found.cells);
     let Some(kept) = types.iter().find(|name| name.eq_ignore_ascii_case(wanted)) else {
-        return Err(match Vec::from_iter(types).join(", ") {
+        return Err(match types.join(", ") {
             none if none.is_empty() => nothing_to_decide(),
             types => Reply::error(format!("ERR TYPE takes one of the types that the key has: {types}")),
         }
         .into());
     };
-    cells.retain(|(id, _)| type_name(id.kind) != *kept);
+    cells.retain(|(id, cell)| id.kind.makes_key() && type_name(id.kind) != *kept && reading::is_present(&cell.live));
     if cells.iter().map(|(id, _)| REMOVAL_BYTES + key.len() + id.name.len()).sum::<usize>() > CELLS_TIMES_KEY_BYTES {
         let why = format!(
             "ERR {} cells are too many to go at once: DEL the key, and write anew what is to stay",

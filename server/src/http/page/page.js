@@ -327,19 +327,16 @@ function showNamed() {
   try { show(decodeURIComponent(location.hash.slice(1)), true); } catch { trouble("The address names no key: a % stands for itself as %25."); }
 }
 
-/** How DOT.EXPLAIN names the cells of each type; in brackets, the field or member whose siblings can be decided between. */
-const CELLS = [["string", /^value$/], ["hash", /^field (.*) of the hash$/s], ["zset", /^member (.*) of the zset$/s],
-  ["set", /^member /], ["list", /^element /], ["stream", /^entry /]];
-
-/** The type of a cell, and its field or member: a text, or bytes as commands take them. */
+/** Of a cell of a hash or a sorted set, as DOT.EXPLAIN names it, the field or member: a text, or bytes as commands take them. */
 function cellOf(name) {
   const isText = typeof name === "string";
-  for (const [type, pattern] of CELLS) {
-    const [isIt, part] = (isText ? name : atob(name.base64)).match(pattern) || [];
-    if (isIt) return { type, part: isText || part === undefined ? part : { base64: btoa(part) } };
-  }
-  return {};
+  const [, part, type] = (isText ? name : atob(name.base64)).match(/^(?:field|member) (.*) of the (hash|zset)$/s) || [];
+  return { type, part: isText || part === undefined ? part : { base64: btoa(part) } };
 }
+
+/** A cell's name; of one that is no text, the bytes that are no letters as redis-cli writes them. */
+const spelled = (name) => (typeof name === "string" ? name
+  : atob(name.base64).replace(/[^ -~]/g, (byte) => `\\x${byte.charCodeAt(0).toString(16).padStart(2, "0")}`));
 
 /** A key's cells, with how many siblings each has at most. */
 function cellsOf({ owners }) {
@@ -351,11 +348,11 @@ function cellsOf({ owners }) {
 }
 
 /** Types that were written at once, of which commands see the first, with a button for each that keeps it alone. */
-function types(key, known) {
-  const all = [...new Set(known.map(({ type }) => type).filter(Boolean))];
+async function types(key) {
+  const all = await command("DOT.TYPES", key);
   if (all.length < 2) return null;
   const keep = (type) => element("button", { type: "button", onclick: () => change(key, () => command("DOT.RESOLVE", key, "TYPE", type)) }, `keep the ${type}`);
-  return element("p", { class: "warn" }, `Written as several types at once: ${all.join(", ")}. The table of owners has all of it.`,
+  return element("p", { class: "warn" }, `Written as several types at once: ${all.join(", ")}.`,
     ...all.flatMap((type) => [" ", keep(type)]));
 }
 
@@ -417,7 +414,7 @@ function siblingOf(sibling, keep) {
 async function contents(key, known) {
   const type = await command("TYPE", key);
   if (type === "none") return [element("p", { class: "quiet" }, "There is nothing under this name (any more).")];
-  const about = [await life(key, type), types(key, known)].filter(Boolean);
+  const about = [await life(key, type), await types(key)].filter(Boolean);
   if (type !== "string") {
     const read = { hash: ["HGETALL"], set: ["SMEMBERS"], list: ["LRANGE", 0, -1], zset: ["ZRANGE", 0, -1, "WITHSCORES"],
       stream: ["XREVRANGE", "+", "-", "COUNT", ROWS_SHOWN] }[type];
@@ -457,7 +454,7 @@ function cells(type, value) {
 function owners({ slot, partition, owners: all, ...rest }) {
   const order = rest["preference-list"] || [];
   const told = element("p", { class: "quiet" }, `slot ${slot}, partition ${partition}, preference list ${order.join(", ")}`);
-  const cells = (list) => list.map(({ cell, dots }) => `${shown(cell)}: ${dots.join(" ")}`).join("\n");
+  const cells = (list) => list.map(({ cell, dots }) => `${spelled(cell)}: ${dots.join(" ")}`).join("\n");
   const rows = all.map((owner) => ({
     ...owner, reachable: owner.reachable ? "yes" : "no", cells: Array.isArray(owner.cells) ? cells(owner.cells) : owner.cells,
   }));

@@ -296,7 +296,9 @@ fn of_types_that_were_written_at_once_either_can_be_kept() {
         let has_all = |told: &str| told.matches("field f").count() == 3 && told.matches("member y").count() == 3;
         at_b.until(&format!("DOT.EXPLAIN {key}"), has_all);
     }
-    assert_eq!(at_b.run("DOT.RESOLVE shown TYPE list"), "ERR TYPE takes one of the types that the key has: hash, set");
+    assert_eq!(at_b.run("DOT.RESOLVE shown TYPE list"), "ERR TYPE takes one of the types that the key has: set, hash");
+    assert_eq!(["DOT.TYPES shown", "DOT.TYPES none"].map(|command| at_b.run(command)), ["set\nhash", ""]);
+    assert_eq!(at_b.run("DOT.RESOLVE shown TYPE"), "ERR syntax error");
     assert_eq!(at_b.run("DOT.RESOLVE none TYPE set"), "ERR no such key: there is nothing to decide");
     let decided = [
         "DOT.RESOLVE shown TYPE set",
