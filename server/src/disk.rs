@@ -562,4 +562,23 @@ mod tests {
         writer.sync();
         assert_eq!(*watched.syncs.lock().unwrap(), 1, "once, and not again while there is nothing new");
     }
+
+    #[test]
+    fn of_pieces_that_are_written_together_the_last_edit_of_a_record_counts() {
+        let records = crate::engine::open(crate::engine::EngineKind::Memory, "".as_ref()).unwrap();
+        let writer = Writer {
+            records: Arc::clone(&records),
+            durability: Durability::None,
+            on_progress: Box::new(|_, _| {}),
+            unsynced: BTreeMap::new(),
+            has_unsynced_records: false,
+            syncs: Arc::default(),
+        };
+        let (old, new) = (Some(b"old".to_vec()), Some(b"new".to_vec()));
+        let piece = |edits: &[&Option<Vec<u8>>]| {
+            Arc::new((0..).zip(edits).map(|(key, edit)| (vec![key], (*edit).clone())).collect())
+        };
+        writer.commit(&[piece(&[&old, &old, &None, &old]), piece(&[&new, &None, &new])], &Edits::new(), Sync::Later);
+        assert_eq!([0, 1, 2, 3].map(|key| records.get(&[key]).unwrap()), [new.clone(), None, new, old]);
+    }
 }
