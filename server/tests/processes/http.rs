@@ -2,6 +2,7 @@
 
 use std::io::{ErrorKind, Read as _, Write as _};
 use std::net::TcpStream;
+use std::time::Instant;
 
 use crate::support::{PATIENCE, Process};
 use serde_json::{Value, json};
@@ -297,21 +298,27 @@ fn who_asks_how_the_node_is_waits_for_nobody() {
     unfinished[0].set_nonblocking(true).expect("it can be set");
     let is_open = unfinished[0].peek(&mut [0]).is_err_and(|why| why.kind() == ErrorKind::WouldBlock);
     assert!(is_open, "it was answered before their time was over");
+}
 
-    let follow = format!("GET /merges HTTP/1.1\r\nHost: {}\r\n\r\n", http.0);
-    let mut followers: Vec<TcpStream> = (0..REQUESTS).map(|_| begin(&follow)).collect();
-    for follower in &mut followers {
-        assert_eq!(follower.read(&mut [0]).expect("it is answered"), 1);
-    }
-    assert_eq!((http.get("/health").status, http.get("/ready").status), (200, 200));
-    let waiting = begin(&format!("GET /kv/user HTTP/1.1\r\nHost: {}\r\n\r\n", http.0));
-    waiting.set_read_timeout(Some(PATIENCE)).expect("a timeout can be set");
-    assert_eq!(http.get("/health").status, 200);
-    waiting.set_nonblocking(true).expect("it can be set");
-    assert!(waiting.peek(&mut [0]).is_err(), "there is no room for it yet");
-    waiting.set_nonblocking(false).expect("it can be set");
+#[test]
+fn who_follows_merges_takes_the_place_of_nobody_else() {
+    const FOLLOWERS: usize = 256;
+    let (_node, http, _data) = alone(&[]);
+    let follow = || {
+        let (mut stream, mut status) = (TcpStream::connect(&http.0).expect("the node listens"), [0; 12]);
+        stream.set_read_timeout(Some(PATIENCE)).expect("a timeout can be set");
+        stream.write_all(b"GET /merges HTTP/1.1\r\nHost: localhost\r\n\r\n").expect("the node reads");
+        stream.read_exact(&mut status).expect("it is answered");
+        (&status == b"HTTP/1.1 200").then_some(stream)
+    };
+    let mut followers: Vec<TcpStream> = std::iter::from_fn(follow).take(FOLLOWERS + 1).collect();
+    assert_eq!(followers.len(), FOLLOWERS, "one more is refused");
+    assert_eq!(["/health", "/ready", "/kv/user"].map(|path| http.get(path).status), [200, 200, 404]);
     drop(followers.pop());
-    assert_eq!(waiting.peek(&mut [0]).expect("it is answered"), 1);
+    let deadline = Instant::now() + PATIENCE;
+    while follow().is_none() {
+        assert!(Instant::now() < deadline, "the place of one that has gone is never free");
+    }
 }
 
 /// Three nodes: one is cut off, both sides are written, and whoever follows the merges sees them.
