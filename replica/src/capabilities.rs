@@ -45,6 +45,8 @@ impl Capabilities {
     pub const TIMED: Self = Self(4096);
     /// It is told who has looked through a partition in place of the one that it has asked.
     pub const RELAYED: Self = Self(8192);
+    /// It says who may take themselves for owners of a partition.
+    pub const FORMERS: Self = Self(16_384);
     /// Those of this program.
     pub const OURS: Self = Self(
         Self::READS_WITH_DIGEST.0
@@ -60,7 +62,8 @@ impl Capabilities {
             | Self::NOTES.0
             | Self::WATCHED.0
             | Self::TIMED.0
-            | Self::RELAYED.0,
+            | Self::RELAYED.0
+            | Self::FORMERS.0,
     );
 
     /// Does it have all of these?
@@ -106,6 +109,7 @@ impl Message {
             }
             Message::InspectStored(..) => Capabilities::STORED,
             Message::Unreadable(_) => Capabilities::UNREADABLE,
+            Message::WhoMayOwn(_) | Message::MayOwn(..) => Capabilities::FORMERS,
             Message::Forward(_, request) if request.operation == Operation::ExplainStored => Capabilities::STORED,
             Message::Forward(_, request) if request.operation == Operation::Weigh => Capabilities::WEIGHTS,
             _ => Capabilities::default(),

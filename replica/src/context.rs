@@ -117,10 +117,9 @@ impl Context {
         if greatest < first { 0 } else { greatest & MAX_RUN_EVENTS }
     }
 
-    /// Is anything said here of events of the same node after this one, be they of the same run or a later one?
-    pub(crate) fn goes_beyond(&self, last: &Dot) -> bool {
-        let known = self.0.of(&last.actor.node).and_then(|row| row.runs().last());
-        known.is_some_and(|run| run.last > place(&last.actor, last.counter))
+    /// The last event of each node.
+    pub(crate) fn last_dots(&self) -> impl Iterator<Item = Dot> + '_ {
+        self.0.iter().filter_map(|(node, row)| Some(dot_at(*node, row.runs().last()?.last)))
     }
 
     /// Sees everything `other` has seen.

@@ -17,7 +17,7 @@ use causal::{FarFuture, Hlc, HybridClock};
 
 use crate::id::{Actor, Context, NodeId, PARTITIONS, PartitionId};
 use crate::layout::View;
-use crate::message::{Message, Ticket};
+use crate::message::{Horizon, Message, Ticket};
 use crate::operation::{Answer, Failure, OwnerReport};
 use crate::partition::{Budget, Gone, Joined, Moment, Partition, Picture, Roster};
 use crate::procedure::{NoProcedures, Procedures};
@@ -336,7 +336,7 @@ impl Core {
         let turned = before.as_ref().map(|before| &before.alive ^ &view.alive).unwrap_or_default();
         self.formers.keep(|node| roster.runs.contains_key(node));
         self.on_the_way.keep(|node| view.alive.contains(node));
-        let has_skipped = before.as_ref().is_some_and(|it| view.members.hide_owners_from(&it.members));
+        let has_skipped = before.as_ref().is_some_and(|it| view.members.layouts.skip_some_of(&it.members.layouts));
         for partition in self.share().collect::<Vec<_>>() {
             let (were, replicas) = (before.as_ref().map(|before| before.replicas(partition)), view.replicas(partition));
             if were != Some(replicas) || replicas.all().any(|node| turned.contains(&node)) {
@@ -389,6 +389,11 @@ impl Core {
                     step.out.push(Action::Amnesia(Some(from)));
                 }
                 // Who asks is answered all the same: that nothing is written here before this node has another run.
+                if !message.is_request() {
+                    return;
+                }
+            } else if message.goes_beyond(&Horizon::at(step.now.wall_ms, &slot.roster)) {
+                step.out.push(Action::Disbelieved(from));
                 if !message.is_request() {
                     return;
                 }
@@ -449,6 +454,8 @@ impl Core {
             Message::MustStream(partition) => self.on_must_stream(step, from, partition),
             Message::Stream(partition, after) => self.on_stream(step, from, partition, after),
             Message::Unreadable(partition) => self.on_unreadable(from, partition),
+            Message::WhoMayOwn(partition) => self.on_who_may_own(step, from, partition),
+            Message::MayOwn(partition, placement, nodes) => self.on_may_own(step, partition, placement, &nodes),
             Message::Streamed(partition, range) => self.on_streamed(step, from, partition, &range),
         }
     }

@@ -12,7 +12,7 @@ use crate::place::{CellId, Place};
 use crate::quorum::Medium;
 use crate::record::CellState;
 use crate::residual::Residual;
-pub(crate) use claims::LastEvent;
+pub(crate) use claims::{Horizon, LastEvent};
 
 /// A number by which a node finds what an answer belongs to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -225,6 +225,10 @@ pub enum Message {
     DeltaFor(NodeId, Ticket, PartitionId, Medium, Vec<Change>),
     /// As [`Message::Forwarded`], where not the sender has looked through the partition, but this owner in its place.
     ForwardedBy(NodeId, Ticket, PartitionId, Answer),
+    /// Who may take themselves for owners of it, for all you know?
+    WhoMayOwn(PartitionId),
+    /// None but these, by the decisions that [`View::placement`](crate::View::placement) names.
+    MayOwn(PartitionId, u64, Vec<NodeId>),
 }
 
 /// Keys with all the events of theirs that the receiver lacks.
@@ -352,6 +356,8 @@ impl Message {
             | Message::Missing(partition, _)
             | Message::MustStream(partition)
             | Message::Unreadable(partition)
+            | Message::WhoMayOwn(partition)
+            | Message::MayOwn(partition, ..)
             | Message::Stream(partition, _)
             | Message::Streamed(partition, _) => *partition,
         }

@@ -211,6 +211,17 @@ impl Peers {
         }
     }
 
+    /// A member speaks of a run that nobody has come to.
+    pub(crate) fn note_disbelief(&self, member: &str) {
+        self.counters.claimed();
+        let said = format!(
+            "{member} speaks of events of a run that no member has told of, and that is dated many hours ahead: a clock is wrong, or that is not true; nothing of it was taken"
+        );
+        if self.complaints.is_news(&said) {
+            tracing::warn!("{said}");
+        }
+    }
+
     /// A member writes under dates so far ahead of this machine's clock.
     pub(crate) fn note_clock(&self, member: &str, ahead_ms: u64) {
         // Each worker finds it out by itself.

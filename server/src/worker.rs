@@ -265,6 +265,7 @@ impl Worker {
                     }
                     self.node.reincarnate(None);
                 }
+                Action::Disbelieved(peer) => self.node.peers.note_disbelief(&self.node.view().name(peer)),
                 Action::ClockAhead(peer, ahead_ms) => {
                     self.node.peers.note_clock(&self.node.view().name(peer), ahead_ms);
                 }

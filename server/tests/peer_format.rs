@@ -275,6 +275,8 @@ fn frames() -> Vec<(&'static str, PeerFrame)> {
         ("faults", PeerFrame::Faults(1, Faults { cut: [node(2)].into(), delay_ms: 5, drop_percent: 10 })),
         ("faults-set", PeerFrame::FaultsSet(1)),
         ("forwarded-by", core(Message::ForwardedBy(node(2), ticket, partition, Answer::Count(7, Receipt::default())))),
+        ("who-may-own", core(Message::WhoMayOwn(partition))),
+        ("may-own", core(Message::MayOwn(partition, 7, vec![node(2)]))),
     ]);
     frames
 }

@@ -63,6 +63,9 @@ impl Core {
         if !replicas.serving.is_empty() && replicas.all().chain(formers.iter().copied()).all(|node| node == me) {
             return;
         }
+        if owner {
+            self.ask_after_formers(step, &view, partition);
+        }
         self.watch_stream(step, &view, partition);
         if let Some(slot) = self.partitions[usize::from(number)].as_mut()
             && slot.is_filling()
@@ -173,9 +176,8 @@ impl Core {
         let behind = !slot.clock().has_all_of(&clock);
         slot.hear(from, clock, note);
         let says_that_it_does_not_serve = note.placement == view.placement_of(partition) && !note.serves;
-        if says_that_it_does_not_serve && self.formers.forget(partition, from) {
-            self.keep_formers(step, partition);
-            self.settle_writes_of(step, partition);
+        if says_that_it_does_not_serve {
+            self.forget_former(step, partition, from);
         }
         let Some(slot) = self.partitions[usize::from(partition.number())].as_mut() else { return };
         let idle = slot.inbound().is_none() && !slot.is_asking_anybody();

@@ -149,6 +149,9 @@ pub enum Action {
     /// old copy, or it has written as much to a partition as one run can. Nothing is written until a new incarnation is
     /// given. With the node that said so, of whose message nothing was taken.
     Amnesia(Option<NodeId>),
+    /// This node speaks of events of a run of a member that the member list does not have, and that cannot have begun yet.
+    /// Nothing of its message was taken.
+    Disbelieved(NodeId),
     /// This node dates what it writes so many milliseconds after this machine's clock, more than is followed: one of the two
     /// clocks is wrong. Said once a minute.
     ClockAhead(NodeId, u64),

@@ -216,15 +216,6 @@ impl Members {
         moved
     }
 
-    /// May there have been owners since that list whom neither it nor this one tells of?
-    ///
-    /// To one who joins, automatic layouts before its time are what rendezvous hashing over fewer members is: who has lost
-    /// a partition by those says that it is filled for it until it has heard. (The story: every member counted as a former
-    /// owner of everything there, and a dead one failed strict writes to partitions that it had never owned.)
-    pub(crate) fn hide_owners_from(&self, before: &Members) -> bool {
-        self.layouts.skip_some_of(&before.layouts) && !(before.are_yet_to_join() && self.layouts.are_automatic())
-    }
-
     /// What each node bears, as far as operators have decided: of several layouts, the last word on each node.
     #[must_use]
     pub fn decided(&self) -> BTreeMap<NodeId, Role> {

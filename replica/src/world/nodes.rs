@@ -226,7 +226,7 @@ impl World<'_> {
             // mended.
             Action::Alarm(_) if self.oracle.has_given_up() => {}
             Action::Alarm(what) => self.alarm = Some(what),
-            Action::Merged(_) | Action::ClockAhead(..) => {}
+            Action::Merged(_) | Action::ClockAhead(..) | Action::Disbelieved(_) => {}
         }
     }
 

@@ -99,6 +99,7 @@ fn knows(can: Capabilities, packet: &Packet) -> bool {
         (Packet::Core(_), Some(24)) => can.has(Capabilities::UNREADABLE),
         (Packet::Core(_), Some(25..=27)) => can.has(Capabilities::COUNTS_HOLDERS),
         (Packet::Core(_), Some(28)) => can.has(Capabilities::RELAYED),
+        (Packet::Core(_), Some(29..=30)) => can.has(Capabilities::FORMERS),
         (Packet::Gossip(_), Some(3)) => can.has(Capabilities::DECISIONS),
         _ => false,
     }

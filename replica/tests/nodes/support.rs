@@ -128,10 +128,13 @@ impl Nodes {
 
     /// A node has started again, and everybody who is up knows.
     pub(crate) fn restart(&mut self, at: usize) {
-        let run = self.runs.entry(self.nodes[at].id).or_insert(Incarnation(1));
-        run.0 += 1;
-        let reincarnated = Event::Reincarnate(*run);
-        let sent = self.handle(at, reincarnated);
+        let last = self.runs.get(&self.nodes[at].id).map_or(1, |run| run.0);
+        self.restart_as(at, Incarnation(last + 1));
+    }
+
+    pub(crate) fn restart_as(&mut self, at: usize, run: Incarnation) {
+        self.runs.insert(self.nodes[at].id, run);
+        let sent = self.handle(at, Event::Reincarnate(run));
         self.deliver(at, sent);
         self.up(&self.up.clone());
     }

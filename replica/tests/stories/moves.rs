@@ -312,7 +312,9 @@ fn who_may_have_owned_it_by_a_layout_that_was_missed_is_asked_before_a_strict_wr
     // It starts again, and has to remember whom it waits for.
     let (members, store) = (machines[0].cluster.view().members.clone(), machines[0].store.clone());
     machines[0] = Machine::started(1, &members, Incarnation(2), store);
-    pass_time(&mut machines, 10, &hear_nothing);
+    pass_time(&mut machines, 80, &hear_nothing);
+    // The others count them, too; and a word by other layouts is none.
+    machines[0].core(Event::Peer(node(2), Message::MayOwn(partition(), 0, Vec::new())));
     write(&mut machines, 0, "v", 2);
     pass_time(&mut machines, 2, &hear_nothing);
     assert!((1..=3).all(|n| machines[0].serves(node(n))) && machines[3].serves(node(5)));
@@ -321,6 +323,29 @@ fn who_may_have_owned_it_by_a_layout_that_was_missed_is_asked_before_a_strict_wr
     write(&mut machines, 0, "w", 2);
     pass_time(&mut machines, 4, &nothing_is_lost);
     assert!(machines[0].has_answered, "all have said what they are");
+}
+
+/// The story: to an owner that had slept through a layout everybody might have owned the partition. A dead node never
+/// said that it had not, and strict writes failed until it was removed.
+#[test]
+fn a_dead_node_that_never_owned_the_partition_blocks_no_strict_write_to_it() {
+    for owners in [1, 3] {
+        let all = [1, 2, 3, 4, 5];
+        let mut machines = cluster(&all, &all[..owners], owners as u8);
+        pass_time(&mut machines, 20, &nothing_is_lost);
+        let leave: Vec<_> = all[owners..].iter().map(|n| LayoutChange::Leave(node(*n))).collect();
+        machines[0].commit(&leave);
+        pass_time(&mut machines, 60, &nothing_is_lost);
+        drop(machines.pop());
+        for _ in 0..2 {
+            machines[3].commit(&[]);
+            exchange(&mut machines, &|it| it.to < owners);
+        }
+        pass_time(&mut machines, 120, &nothing_is_lost);
+        write(&mut machines, 0, "v", owners as u8);
+        pass_time(&mut machines, 2, &nothing_is_lost);
+        assert!(machines[0].has_answered, "of {owners}");
+    }
 }
 
 /// A former owner that had not let go yet comes to serve in the place of one that is being filled, before the one that

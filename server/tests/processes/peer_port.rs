@@ -159,7 +159,7 @@ fn damaged_forged_and_oversized_frames_end_their_connection_only() {
 
 /// It says to know of a thousand writes that this node has not made, and to have nothing else.
 #[test]
-fn a_member_that_lies_about_a_nodes_own_writes_changes_nothing() {
+fn a_member_that_lies_about_clocks_changes_nothing() {
     let data = tempfile::tempdir().expect("it works");
     let node = Process::serve(data.path(), &[]);
     let mut client = node.client();
@@ -182,6 +182,12 @@ fn a_member_that_lies_about_a_nodes_own_writes_changes_nothing() {
         client.until("SET l w", |reply| reply == "OK");
     }
     node.until_logged("that is not true; nothing of it was taken");
+
+    let to_come = Dot::new(Actor { node: greeting.node, incarnation: Incarnation(u32::MAX / 4) }, 1);
+    let pull = Message::Pull(PartitionId::of_slot(7_629), [to_come].into_iter().collect());
+    stream.write_all(&framed(&PeerFrame::Core(Box::new(pull)))).expect("it works");
+    client.until("INFO", |info| info.contains("\r\npeer_claims:4\r\n"));
+    node.until_logged("liar speaks of events of a run that no member has told of");
 }
 
 /// A frame that a node has sent is no frame when it comes again, and none without those before it.

@@ -69,6 +69,8 @@ enum Guard {
     HeldUnderTheseLayouts,
     /// One that does not serve in its own picture is no owner for those who ask it.
     AnswersAsWhatItIs,
+    /// That another does not count a node among those before is a word only under the same layouts.
+    VouchedUnderTheseLayouts,
 }
 
 #[derive(Clone, Debug)]
@@ -83,6 +85,8 @@ struct Moves {
     /// Where operators are.
     operators: Set,
     writes: usize,
+    /// Do nodes tell each other whom they count among those before?
+    vouches: bool,
     without: &'static [Guard],
 }
 
@@ -152,6 +156,11 @@ enum Action {
     },
     /// A clock, and all that a replica lacks of it.
     Tell {
+        from: usize,
+        to: usize,
+    },
+    /// Who may take themselves for owners.
+    Vouch {
         from: usize,
         to: usize,
     },
@@ -347,14 +356,24 @@ impl Moves {
         self.forget_what_is_void(world, to);
     }
 
+    /// `Core::on_may_own`, as if nobody else answered.
+    fn vouch(&self, world: &mut World, from: usize, to: usize) -> Option<()> {
+        let in_these_layouts = world.nodes[from].picture.layouts == world.nodes[to].picture.layouts;
+        (self.vouches && (in_these_layouts || !self.has(Guard::VouchedUnderTheseLayouts))).then_some(())?;
+        let (theirs, own) = (self.replicas_at(world, from), self.replicas_at(world, to));
+        own.contains(to).then_some(())?;
+        world.nodes[to].before &= world.nodes[from].before | theirs.serving | theirs.filling | own.former;
+        Some(())
+    }
+
     /// What is never looked at again makes no difference between states.
     fn forget_what_is_void(&self, world: &mut World, node: usize) {
         // That a word is fresh matters where nobody serves.
         let replicas = self.replicas_at(world, node);
         let is_served = replicas.serving != 0;
         let is_full = world.writes[..self.writes].iter().all(Option::is_some);
-        let has_writes =
-            !is_full || world.writes.iter().flatten().any(|write| write.by == node && !write.is_acknowledged);
+        let depends_on_it = |write: &Write| (write.by == node || self.vouches) && !write.is_acknowledged;
+        let has_writes = !is_full || world.writes.iter().flatten().any(depends_on_it);
         // Where nobody writes any more it is no matter who was before.
         world.nodes[node].before &= if has_writes { !(replicas.serving | replicas.filling | bit(node)) } else { 0 };
         for peer in &mut world.nodes[node].peers {
@@ -500,6 +519,7 @@ impl Moves {
                 self.tell(world, from, to);
                 Some(())
             }
+            Action::Vouch { from, to } => self.vouch(world, from, to),
             Action::Write { by } => self.write(world, by),
             Action::Deliver { write, to } => self.deliver(world, write, to),
             Action::Acknowledge { write } => self.acknowledge(world, write),
@@ -594,7 +614,7 @@ impl Model for Moves {
             actions.extend([Action::Drop { node }, Action::SayDropped { node }]);
             for to in (0..self.nodes).filter(|to| *to != node) {
                 let from = node;
-                actions.extend([Action::Gossip { from, to }, Action::Tell { from, to }]);
+                actions.extend([Action::Gossip { from, to }, Action::Tell { from, to }, Action::Vouch { from, to }]);
             }
             actions.extend((0..self.writes).map(|write| Action::Deliver { write, to: node }));
         }

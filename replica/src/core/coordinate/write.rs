@@ -7,7 +7,7 @@ use crate::core::coordinate::{Awaited, Pending, Share, Task};
 use crate::core::replicate::bytes_of;
 use crate::core::{Action, Core, Origin, Step};
 use crate::id::{NodeId, PartitionId};
-use crate::message::{Change, Message, Ticket};
+use crate::message::{Change, Horizon, Message, Ticket};
 use crate::operation::{Answer, Failure, Request, Tells, Write, Written};
 use crate::partition::Order;
 use crate::quorum::{Holder, Medium, Need, Nodes, QuorumKind, Receipt};
@@ -28,6 +28,11 @@ impl Core {
         let Task { origin, partition, need, .. } = task;
         if self.amnesia {
             return Err(Failure::NotAnOwner);
+        }
+        // No other replica would take it, nor anything of this cell ever again.
+        let slot = self.partitions[usize::from(partition.number())].as_ref();
+        if slot.is_some_and(|slot| write.goes_beyond(&Horizon::at(step.now.wall_ms, &slot.roster))) {
+            return Err(Failure::Behind { missing: 1 });
         }
         let stands_in = !self.is_replica(partition);
         let (limit_bytes, room_bytes) =

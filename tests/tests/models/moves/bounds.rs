@@ -12,6 +12,7 @@ const BACK_AND_FORTH: Moves = Moves {
     away: None,
     operators: Set::MAX,
     writes: 1,
+    vouches: false,
     without: &[],
 };
 /// One replica goes on to a third node.
@@ -159,4 +160,15 @@ fn what_is_held_under_other_layouts_is_missed_by_those_who_have_caught_up_before
 #[test]
 fn one_that_answers_as_the_owner_that_it_was_hides_writes() {
     assert_fails(Moves { without: &[Guard::AnswersAsWhatItIs], ..ONE_OF_THREE }, KNOWN);
+}
+
+#[test]
+fn others_may_say_who_is_no_owner() {
+    assert!(assert_holds(Moves { vouches: true, ..BACK_AND_FORTH }) > 40_000);
+    assert!(assert_holds(Moves { vouches: true, ..ONWARD }) > 100_000);
+}
+
+#[test]
+fn but_not_one_who_has_not_heard_of_the_layouts() {
+    assert_fails(Moves { vouches: true, without: &[Guard::VouchedUnderTheseLayouts], ..ONWARD }, KNOWN);
 }
