@@ -61,9 +61,18 @@ fn words(line: &str) -> Vec<Vec<u8>> {
     words
 }
 
+/// The two servers are asked one after the other, and time that is left is rounded.
+fn are_a_second_apart(ours: &Value, theirs: &Value) -> bool {
+    let left = |value: &Value| match value {
+        Value::Line(':', seconds) => seconds.parse::<u64>().ok(),
+        _ => None,
+    };
+    left(ours).zip(left(theirs)).is_some_and(|(ours, theirs)| ours.abs_diff(theirs) == 1)
+}
+
 fn compare(line: &str, compared: Compared, ours: &Value, theirs: &Value) -> Result<(), String> {
     let same = match compared {
-        Compared::All => ours == theirs,
+        Compared::All => ours == theirs || (line.starts_with("TTL ") && are_a_second_apart(ours, theirs)),
         Compared::WithoutOrder => ours.sorted() == theirs.sorted(),
         Compared::Kind => ours.kind() == theirs.kind(),
         Compared::Nothing => true,

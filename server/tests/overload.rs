@@ -2,7 +2,15 @@
 
 mod support;
 
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
 use support::{Client, Process, request};
+
+/// A test that floods the disk would have the syncs of another outlast its timeouts.
+fn alone_on_the_disk() -> MutexGuard<'static, ()> {
+    static DISK: Mutex<()> = Mutex::new(());
+    DISK.lock().unwrap_or_else(PoisonError::into_inner)
+}
 
 #[test]
 fn one_client_too_many_is_told_so_and_let_go() {
@@ -35,6 +43,7 @@ fn of_many_who_come_at_once_no_more_are_let_in_than_may_be() {
 /// Far more than the disk takes at once: what is refused says so, everything else is there, and so is room soon after.
 #[test]
 fn writes_beyond_the_disk_are_refused_and_no_other() {
+    let _alone = alone_on_the_disk();
     let data = tempfile::tempdir().expect("a directory");
     let flags = ["--backlog-bytes", "1048576", "--durability", "interval", "--workers", "1"];
     let node = Process::serve(data.path(), &flags);
@@ -118,6 +127,7 @@ fn replies_that_a_client_does_not_take_are_among_what_it_has_in_buffers() {
 #[test]
 fn a_command_of_very_many_keys_is_carried_out_in_a_cluster() {
     const KEYS: usize = 50_000;
+    let _alone = alone_on_the_disk();
     let data = tempfile::tempdir().expect("a directory");
     let [a, b, _c] = support::three_nodes(data.path());
     let keys: Vec<String> = (0..KEYS).map(|n| format!("key-{n}")).collect();
@@ -130,6 +140,7 @@ fn a_command_of_very_many_keys_is_carried_out_in_a_cluster() {
 /// The story: a reply that came while its client had nothing else to do counted for ever, and idle clients were sent away.
 #[test]
 fn a_client_that_has_taken_its_replies_has_nothing_in_buffers() {
+    let _alone = alone_on_the_disk();
     let data = tempfile::tempdir().expect("a directory");
     let [a, b, c] = support::three_nodes(data.path());
     assert_eq!(a.client().call(&[b"SET".as_slice(), b"k", &vec![b'x'; 4 << 20]]), "OK");

@@ -44,7 +44,7 @@ fn malformed_frames_are_answered_and_cost_only_their_connection() {
         assert!(client.is_closed());
     }
     let mut deep = node.client();
-    deep.send(&b"*1\r\n".repeat(50_000));
+    deep.try_send(&b"*1\r\n".repeat(50_000));
     assert!(format!("{:?}", deep.receive()).contains("Protocol error"));
     assert_eq!(node.client().run("PING"), "PONG");
 }
@@ -127,8 +127,7 @@ fn random_bytes_on_the_peer_port_change_nothing() {
     let node = Process::serve(data.path(), &[]);
     for bytes in [&b"GET / HTTP/1.1\r\n\r\n"[..], b"DOTTED\x01\xff\xff\xff\xff", b"DOTTED\x09", &request(&["PING"])] {
         let mut peer = crate::support::Client::connect(&node.peer_address());
-        peer.send(bytes);
-        peer.send(&[0; 64]);
+        peer.send(&[bytes, &[0; 64]].concat());
     }
     assert_eq!(node.client().run("PING"), "PONG");
 }

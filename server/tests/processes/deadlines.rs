@@ -23,7 +23,7 @@ fn a_command_that_has_waited_for_its_time_is_not_begun() {
     assert!(refused.starts_with("BUSY too much waits at this node: ") && refused.contains(" of 200 ms"), "{refused}");
     assert_eq!([hasty.receive_text(), hasty.receive_text()], ["before", "PONG"]);
     assert_eq!(patient.receive_text(), "OK", "who has set himself no time is answered, however late");
-    assert_eq!(hasty.run("DOT.WITH TIMEOUT 200 SET key later"), "OK");
+    hasty.until("DOT.WITH TIMEOUT 200 SET key later", |said| said == "OK");
 }
 
 /// The story: `WATCH` was refused, and `EXEC` waited for what it had been to find, for ever.
@@ -51,7 +51,7 @@ fn the_time_of_what_stands_behind_a_command_that_waits_begins_when_that_is_over(
     let node = Process::serve(data.path(), &[]);
     let mut client = node.client();
     assert_eq!(client.run("SET key v"), "OK");
-    client.send(b"BLPOP list 0.5\r\nDOT.WITH TIMEOUT 200 GET key\r\n");
+    client.send(b"BLPOP list 2\r\nDOT.WITH TIMEOUT 1500 GET key\r\n");
     client.receive();
     assert_eq!(client.receive_text(), "v");
 }

@@ -22,8 +22,8 @@ fn what_is_under_way_is_answered_and_nobody_new_comes_in() {
     assert_eq!(client.run("DOT.FAULT DELAY 400"), "OK");
     let mut idle = a.client();
     assert_eq!(idle.run("PING"), "PONG");
-    begin(&mut client, &["SET", "k", "1"]);
     let began = Instant::now();
+    begin(&mut client, &["SET", "k", "1"]);
     a.terminate();
     // A client that has asked for nothing is let go at once, but not before the port is closed: it would come back by
     // it.
@@ -82,6 +82,7 @@ fn nobody_is_waited_for_beyond_the_limit_or_a_second_signal() {
         assert!(a.wait().success());
         // That the other is not heard any more may have been noticed first: then it was answered.
         while !client.is_closed() {}
+        a.until_logged("everything that was answered is on disk");
         let gave_up = a.log().contains("not everybody was answered within --drain-ms");
         assert_eq!(gave_up, signals == 1, "{}", a.log());
     }
@@ -154,6 +155,7 @@ fn what_was_answered_is_there_after_an_end_under_load() {
             })
         })
         .collect();
+    node.client().until("EXISTS 0-128", |said| said == "1");
     std::thread::sleep(Duration::from_millis(700));
     node.terminate();
     assert!(node.wait().success());

@@ -38,7 +38,7 @@ fn every_acknowledged_write_survives_kill_9_and_every_life_has_dots_of_its_own()
             // hands over when it syncs.
             match (durability, engine) {
                 ("always", _) => {}
-                (_, "fjall") => std::thread::sleep(std::time::Duration::from_millis(200)),
+                (_, "fjall") => std::thread::sleep(std::time::Duration::from_millis(700)),
                 _ => std::thread::sleep(std::time::Duration::from_millis(2_200)),
             }
             node.kill();

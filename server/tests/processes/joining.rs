@@ -60,7 +60,7 @@ fn a_joining_node_is_filled_with_what_was_there_and_every_node_serves_every_key(
     }
     // Four nodes, three replicas: each holds three quarters of the partitions, and drops the rest.
     let share = |node: &Process| node.client().info("partitions_serving").parse::<u32>().unwrap();
-    nodes[0].client().until("INFO", |info| !info.contains("\r\npartitions_serving:1024\r\n"));
+    nodes.iter().for_each(Process::until_four_share);
     assert_eq!(nodes.iter().map(share).sum::<u32>(), 3 * 1024);
 }
 

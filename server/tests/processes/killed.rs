@@ -84,7 +84,10 @@ fn what_was_given_up_does_not_replace_what_was_written_since() {
         assert_eq!(client.call(&["SET", key, "new"]), "OK");
     }
     c.signal("CONT");
-    client.until("INFO", |info| info.lines().any(|line| line.starts_with("alive:") && line.contains(',')));
+    let are_three = |line: &str| line.starts_with("alive:") && line.split(',').count() == 3;
+    for node in [&a, &b, &c] {
+        node.client().until("INFO", |info| info.lines().any(are_three));
+    }
     for (node, key) in [&a, &b, &c].iter().flat_map(|node| given_up.iter().map(move |key| (node, key))) {
         assert_eq!(node.client().call(&["GET", key]), "new", "{key}");
     }

@@ -91,6 +91,7 @@ fn a_member_joins_leaves_and_is_removed() {
         "{why}"
     );
     let mut d = join(data.path(), "d", &a);
+    b.until_four_share();
     let automatic = said(&run(&["join", "d"], &b));
     assert!(automatic.starts_with("placement is automatic: d has had its share since it joined"), "{automatic}");
 

@@ -3,8 +3,9 @@
 
 use std::io::{BufRead as _, BufReader};
 use std::process::{Child, Command, Stdio};
+use std::time::Instant;
 
-use crate::support::{Client, Process, three_free_ports};
+use crate::support::{Client, PATIENCE, Process, three_free_ports};
 use redis_protocol::resp2::types::OwnedFrame;
 
 struct Demo(Child);
@@ -111,6 +112,15 @@ fn both_sides_of_a_partition_write_and_nothing_is_lost() {
         .client()
         .until("INFO dotted", |info| info.contains("partitions_filling:0") && !info.contains("partitions_serving:0"));
     drop((demo, fourth));
+    let deadline = Instant::now() + PATIENCE;
+    for name in ["a", "b", "c"] {
+        let lock = std::fs::File::open(data.path().join(name).join("lock")).unwrap();
+        while lock.try_lock().is_err() {
+            assert!(Instant::now() < deadline, "{name} outlives the demo");
+            std::thread::sleep(std::time::Duration::from_millis(20));
+        }
+        lock.unlock().unwrap();
+    }
     let _demo = start(data.path(), port);
     assert_eq!(connect(2).until("GET hits", |reply| reply == "2"), "2");
 }

@@ -200,11 +200,7 @@ fn what_a_node_does_not_own_is_void_as_soon_as_it_is_read() {
     let [a, b, c] = three_nodes(data.path());
     let (mut early, mut follows) = (Reader::tracking(&a, ""), Reader::tracking(&a, "BCAST"));
     let d = Process::serve(&data.path().join("d"), &["--name", "d", "--join", &a.peer_address()]);
-    for node in [&a, &b, &c, &d] {
-        node.client()
-            .until("INFO", |info| info.contains("\r\nmembers:4\r\n") && info.contains("\r\npartitions_filling:0\r\n"));
-    }
-    d.client().until("INFO", |info| !info.contains("\r\npartitions_serving:0\r\n"));
+    [&a, &b, &c, &d].into_iter().for_each(Process::until_four_share);
     // Who ceases to own something has everything void, and cannot follow prefixes any more.
     early.until_void("*");
     let since = Instant::now();

@@ -91,6 +91,12 @@ impl Process {
         Client::connect(&self.address)
     }
 
+    /// Waits until it hears four members, each of whom serves its three quarters.
+    pub fn until_four_share(&self) {
+        let of_all = |shown: &str, what: &str| shown.matches(what).count() == 4;
+        self.client().until("DOT.LAYOUT SHOW", |it| of_all(it, "alive\n1") && of_all(it, "serving\n768\nfilling\n0\n"));
+    }
+
     /// The peer address, as INFO has it.
     pub fn peer_address(&self) -> String {
         self.client().info("peer_address")

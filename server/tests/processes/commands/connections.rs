@@ -70,7 +70,7 @@ fn whoever_waits_is_told_from_any_node_and_takes_nothing_when_gone() {
     let three = Three::start();
     let mut waiting = three.client(2);
     waiting.send(&request(&["BLPOP", "jobs", "10"]));
-    std::thread::sleep(Duration::from_millis(200));
+    three.client(2).until("INFO Clients", |info| info.contains("blocked_clients:1"));
     // Another type in between is no reason to stop waiting.
     three.client(0).run("SET jobs x");
     std::thread::sleep(Duration::from_millis(200));
@@ -79,7 +79,7 @@ fn whoever_waits_is_told_from_any_node_and_takes_nothing_when_gone() {
     assert_eq!(waiting.receive_text(), "jobs\none");
     let mut gone = three.client(2);
     gone.send(&request(&["BLPOP", "jobs", "0"]));
-    std::thread::sleep(Duration::from_millis(200));
+    three.client(2).until("INFO Clients", |info| info.contains("blocked_clients:1"));
     drop(gone);
     three.client(2).until("INFO Clients", |info| info.contains("blocked_clients:0"));
     three.client(1).run("RPUSH jobs two");

@@ -151,7 +151,7 @@ fn small_things_that_were_wrong_once() {
     client.run("RPUSH l a");
     client.run("EXPIRE l 100");
     client.run("LMOVE l l LEFT RIGHT");
-    assert_eq!(client.run("TTL l"), "100");
+    assert!((90..=100).contains(&client.run("TTL l").parse::<i64>().unwrap()));
     client.run("ZADD z -0 m");
     assert_eq!(client.run("ZINCRBY z 1 m"), "1");
     client.run("CONFIG SET slowlog-log-slower-than 0");

@@ -121,17 +121,16 @@ fn a_script_takes_no_more_time_memory_or_liberty_than_it_is_given() {
         let said = eval(&mut client, &format!("{long} {endless}"));
         assert!(said.contains("took longer than 200 ms") && began.elapsed() < Duration::from_secs(10), "{said}");
     }
+    // What follows meets other limits, however slow the machine is.
+    client.run("CONFIG SET lua-time-limit 5000");
     let said = eval(&mut client, "local t = {} while true do t[#t + 1] = string.rep('x', 1000000) .. #t end");
     assert!(said.contains("not enough memory"), "{said}");
-    // What the server takes as a list takes slots of the interpreter, of which there are some thousands. (How long that
-    // takes is another question.)
-    client.run("CONFIG SET lua-time-limit 5000");
+    // What the server takes as a list takes slots of the interpreter, of which there are some thousands.
     let long = "local t={} for i=1,20000 do t[i]='v'..i end local m={} for i=1,9000 do m['k'..i]='v' end ";
     assert_eq!(
         eval(&mut client, &format!("{long} return #cmsgpack.unpack(cmsgpack.pack(t)) + #cmsgpack.pack(m) % 1")),
         "20000"
     );
-    client.run("CONFIG SET lua-time-limit 200");
     // A hundred at each step: one by one they are copied 24 million times, and that takes longer than a script may.
     let hundred = "'1',".repeat(100);
     for function in ["redis.pcall", "bit.band", "cmsgpack.pack"] {
@@ -167,12 +166,14 @@ fn a_script_takes_no_more_time_memory_or_liberty_than_it_is_given() {
         "local ok, why = pcall(redis.call, 'INCR', 'k', 'a', 'b') return why.err",
         "return cjson.encode({0 / 0})",
     ];
+    client.run("CONFIG SET lua-time-limit 200");
     for script in wild {
         let began = Instant::now();
         eval(&mut client, script);
         assert!(began.elapsed() < Duration::from_secs(15), "{script}");
         assert_eq!(eval(&mut client, "return 'well'"), "well", "after {script}");
     }
+    client.run("CONFIG SET lua-time-limit 5000");
     let said = client.call(&[b"EVAL".to_vec(), b"\x1bLuaQ\x00\x01\x04\x08\x04\x08\x00".to_vec(), b"0".to_vec()]);
     assert!(said.starts_with("ERR"), "{said}");
     // Long lists are ordinary.
