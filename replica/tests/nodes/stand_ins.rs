@@ -452,3 +452,12 @@ fn a_read_that_was_passed_on_is_asked_of_another_when_that_one_is_gone() {
     let Answer::Found(found) = &answers[0].1 else { panic!("{answers:?}") };
     assert!(found.cell(&CellId::value()).is_some());
 }
+
+#[test]
+fn who_stands_in_does_not_count_the_keys_of_the_partition_for_another() {
+    let mut nodes = five();
+    nodes.up(&[3, 4]);
+    let count = Message::Forward(Ticket(1), request("", Operation::Count));
+    let refused = Message::Forwarded(Ticket(1), partition(), Answer::Failed(Failure::NotAnOwner));
+    assert_eq!(nodes.handle(3, Event::Peer(nodes.id(4), count)), [(nodes.id(4), refused)]);
+}

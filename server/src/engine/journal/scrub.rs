@@ -91,3 +91,33 @@ impl Batches {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::engine::{EngineKind, Sync, open};
+
+    /// Each of them is whole, as after a write that the disk has put in the wrong place.
+    #[test]
+    fn batches_that_have_changed_places_are_damage() {
+        let folder = tempfile::tempdir().unwrap();
+        let engine = open(EngineKind::Fjall, folder.path()).unwrap();
+        let (_, journal) = journals_in(&folder.path().join("records")).unwrap().pop().unwrap();
+        let [from, between, upto, _] = [1, 2, 3, 4].map(|value| {
+            engine.write(&mut std::iter::once((b"K".as_slice(), Some([value].as_slice()))), Sync::Disk).unwrap();
+            used_bytes(&std::fs::read(&journal).unwrap())
+        });
+        assert_eq!(engine.scrub(&mut |_| {}), Ok(()));
+        let mut bytes = std::fs::read(&journal).unwrap();
+        bytes[from..upto].rotate_left(between - from);
+        std::fs::write(&journal, bytes).unwrap();
+        assert!(matches!(engine.scrub(&mut |_| {}), Err(EngineError::Damaged(_))));
+    }
+
+    #[test]
+    fn no_journal_is_no_damage_if_the_last_batch_is_in_a_table() {
+        let (folder, last) = (tempfile::tempdir().unwrap(), Note { number: 3, place: 7, ..Note::default() });
+        let is_whole = |in_tables| scrub(folder.path(), &last, || in_tables, &mut |_| {}).is_ok();
+        assert_eq!([None, Some(6), Some(7)].map(is_whole), [false, false, true]);
+    }
+}
