@@ -126,7 +126,7 @@ impl Core {
         let mut formers = Formers::default();
         for id in share {
             if let Some(kept) = store.get(&record::formers(id))? {
-                formers.set(id, record::decode(&kept)?);
+                formers.load(id, &kept)?;
             }
             let mut partition = Partition::load(id, me, store)?;
             partition.answer_bytes = settings.answer_bytes;
@@ -334,17 +334,13 @@ impl Core {
         }
         let before = self.view.replace(Arc::clone(&view));
         let turned = before.as_ref().map(|before| &before.alive ^ &view.alive).unwrap_or_default();
-        self.formers.keep(|node| roster.runs.contains_key(node));
+        self.note_formers(step, before.as_deref(), &view);
         self.on_the_way.keep(|node| view.alive.contains(node));
         let has_skipped = before.as_ref().is_some_and(|it| view.members.layouts.skip_some_of(&it.members.layouts));
         for partition in self.share().collect::<Vec<_>>() {
             let (were, replicas) = (before.as_ref().map(|before| before.replicas(partition)), view.replicas(partition));
             if were != Some(replicas) || replicas.all().any(|node| turned.contains(&node)) {
                 self.compared_next.insert(partition.number());
-            }
-            let between = roster.runs.keys().copied().filter(|_| has_skipped);
-            if self.formers.note(partition, (were, replicas), between, me) {
-                self.keep_formers(step, partition);
             }
             let serves = replicas.serving.contains(&me);
             if serves && were.is_some_and(|were| !were.contains(me)) {

@@ -9,7 +9,7 @@
 //! 'R' p:2 node:16 incarnation:4 counter:8         -> Place      where a counter's reset waits to settle
 //! 'X' p:2 h:6 len:4 key [kind:1 name]             -> Place      where a residual waits for the clock
 //! 'E' p:2 at:8 key                                -> nothing    which keys end when, for the coordinator's rounds
-//! 'F' p:2                                         -> [NodeId]   who may take themselves for owners still
+//! 'F' p:2                                         -> [NodeId]   who may take themselves for owners still; by which placement
 //! ```
 //! Numbers in keys are big-endian; `h` is 48 bits of a hash of the key, so that a cursor over a partition fits a
 //! number; values are a version byte and then [packed bytes](crate::pack) (M, K, C) or postcard. Keys, and the cells of

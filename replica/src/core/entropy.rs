@@ -21,6 +21,7 @@ impl Core {
     /// One comparison of a partition with its other replicas.
     pub(super) fn compare(&mut self, step: &mut Step<'_>, number: u16) {
         let (Some(view), Some(partition)) = (self.view.clone(), PartitionId::new(number)) else { return };
+        self.ask_after_formers(step, &view, partition);
         let Some(slot) = self.partitions[usize::from(number)].as_mut() else { return };
         slot.age_orders();
         let me = self.me.node;
@@ -62,9 +63,6 @@ impl Core {
         self.settle_what_is_behind(&view, partition);
         if !replicas.serving.is_empty() && replicas.all().chain(formers.iter().copied()).all(|node| node == me) {
             return;
-        }
-        if owner {
-            self.ask_after_formers(step, &view, partition);
         }
         self.watch_stream(step, &view, partition);
         if let Some(slot) = self.partitions[usize::from(number)].as_mut()

@@ -6,7 +6,8 @@
 //! replaced is who owned the partition in between: it counts everybody. One that is dead would never say that it did
 //! not, so others are asked: whom one of them does not count, by the same layouts, is no owner in anybody's picture.
 //!
-//! It is on disk: who starts again has to know it still.
+//! Invariant: a node leaves nobody out, as others rely on its word. So it counts everybody when it joins, too, and when
+//! it starts with a list on disk that is not of the layouts which hold.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,17 +16,43 @@ use crate::id::{NodeId, PartitionId};
 use crate::layout::{Replicas, View};
 use crate::message::Message;
 use crate::record;
+use crate::store::StoreError;
 
 impl Core {
-    /// Formers that cannot speak for themselves, and are not known to have held the partition.
-    fn formers_in_doubt(&self, view: &View, partition: PartitionId) -> Vec<NodeId> {
-        let is_known = |node: &NodeId| view.alive.contains(node) || view.replicas(partition).former.contains(node);
-        self.formers.of(partition).iter().copied().filter(|node| !is_known(node)).collect()
+    /// The picture was one, if any, and is another.
+    pub(super) fn note_formers(&mut self, step: &mut Step<'_>, before: Option<&View>, view: &View) {
+        let members: BTreeSet<NodeId> = view.members.current().map(|(node, _)| *node).collect();
+        self.formers.keep(|node| members.contains(node));
+        let unseen = before.map(|before| owners_unseen(before, view));
+        let loaded = std::mem::take(&mut self.formers.loaded);
+        for partition in self.share().collect::<Vec<_>>() {
+            let (were, are) = (before.map(|before| before.replicas(partition)), view.replicas(partition));
+            let placement = before.map(|before| before.placement).or_else(|| loaded.get(&partition).copied());
+            let is_other = placement != Some(view.placement);
+            let between = unseen.as_ref().unwrap_or(if is_other { &members } else { &NOBODY });
+            let has_changed = self.formers.note(partition, (were, are), between.iter().copied(), self.me.node);
+            if has_changed {
+                self.compared_next.insert(partition.number());
+            }
+            if has_changed || (is_other && are.all().count() < members.len()) {
+                self.keep_formers(step, partition);
+            }
+        }
     }
 
-    /// Asks after those: the other replicas, and another member in each round, as all replicas may be new.
+    /// Formers that do not say themselves to hold the partition.
+    fn formers_in_doubt(&self, view: &View, partition: PartitionId) -> Vec<NodeId> {
+        let holders = &view.replicas(partition).former;
+        self.formers.of(partition).iter().copied().filter(|node| !holders.contains(node)).collect()
+    }
+
+    /// Asks after those: the replicas, and another member in each round, as all replicas may be new.
+    ///
+    /// A replica has the word of those who answer from themselves. Any other node wants to know for when it is asked, and
+    /// does not go on asking for the dead.
     pub(super) fn ask_after_formers(&self, step: &mut Step<'_>, view: &View, partition: PartitionId) {
-        if self.formers_in_doubt(view, partition).is_empty() {
+        let is_wanted = |node: &NodeId| view.alive.contains(node) != self.is_replica(partition);
+        if !self.formers_in_doubt(view, partition).iter().any(is_wanted) {
             return;
         }
         let round = (self.ticks / TICKS_PER_ROUND) as usize;
@@ -58,27 +85,49 @@ impl Core {
     }
 
     /// Has the disk know who the formers of a partition are. No answer waits for that.
-    pub(super) fn keep_formers(&mut self, step: &mut Step<'_>, partition: PartitionId) {
-        let formers = self.formers.of(partition);
+    fn keep_formers(&mut self, step: &mut Step<'_>, partition: PartitionId) {
+        let Some(view) = &self.view else { return };
         if step.edits.is_empty() {
             self.last_batch.0 += 1;
         }
-        let kept = (!formers.is_empty()).then(|| record::encode(formers));
-        step.edits.insert(record::formers(partition), kept);
+        let kept = record::encode(&(self.formers.of(partition), view.placement));
+        step.edits.insert(record::formers(partition), Some(kept));
     }
+}
+
+/// Who may have owned anything between two pictures, though neither shows it. Before the first layout it was enough to be
+/// a member; and to one who joins all members are new.
+fn owners_unseen(before: &View, view: &View) -> BTreeSet<NodeId> {
+    let (were, are) = (&before.members, &view.members);
+    let has_skipped = are.layouts.skip_some_of(&were.layouts);
+    let came_before_layouts = |node: &NodeId| were.layouts.commits() == 0 && !were.nodes.contains_key(node);
+    are.current().map(|(node, _)| *node).filter(|node| has_skipped || came_before_layouts(node)).collect()
 }
 
 /// Nobody.
 static NOBODY: BTreeSet<NodeId> = BTreeSet::new();
 
 #[derive(Debug, Default)]
-pub(super) struct Formers(BTreeMap<PartitionId, BTreeSet<NodeId>>);
+pub(super) struct Formers {
+    nodes: BTreeMap<PartitionId, BTreeSet<NodeId>>,
+    /// Until the first picture: by which placement those on disk were noted.
+    loaded: BTreeMap<PartitionId, u64>,
+}
 
 impl Formers {
+    /// Takes the record of a partition. That of an earlier release names no placement.
+    pub(super) fn load(&mut self, partition: PartitionId, kept: &[u8]) -> Result<(), StoreError> {
+        self.set(partition, record::decode(kept)?);
+        if let Ok((_, placement)) = record::decode::<(Vec<NodeId>, u64)>(kept) {
+            self.loaded.insert(partition, placement);
+        }
+        Ok(())
+    }
+
     /// The picture of a partition was one, and is another.
     ///
     /// `between`: those who may have owned it in the meantime. Says whether that changed anything.
-    pub(super) fn note(
+    fn note(
         &mut self,
         partition: PartitionId,
         (were, are): (Option<&Replicas>, &Replicas),
@@ -101,32 +150,32 @@ impl Formers {
     }
 
     /// These, as far as there are any.
-    pub(super) fn set(&mut self, partition: PartitionId, formers: BTreeSet<NodeId>) {
+    fn set(&mut self, partition: PartitionId, formers: BTreeSet<NodeId>) {
         if formers.is_empty() {
-            self.0.remove(&partition);
+            self.nodes.remove(&partition);
         } else {
-            self.0.insert(partition, formers);
+            self.nodes.insert(partition, formers);
         }
     }
 
     /// Says whether it was one.
     fn forget(&mut self, partition: PartitionId, node: NodeId) -> bool {
-        let Some(formers) = self.0.get_mut(&partition) else { return false };
+        let Some(formers) = self.nodes.get_mut(&partition) else { return false };
         let was = formers.remove(&node);
         if formers.is_empty() {
-            self.0.remove(&partition);
+            self.nodes.remove(&partition);
         }
         was
     }
 
     /// Only these nodes are there still.
-    pub(super) fn keep(&mut self, is_there: impl Fn(&NodeId) -> bool) {
-        self.0.values_mut().for_each(|formers| formers.retain(&is_there));
-        self.0.retain(|_, formers| !formers.is_empty());
+    fn keep(&mut self, is_there: impl Fn(&NodeId) -> bool) {
+        self.nodes.values_mut().for_each(|formers| formers.retain(&is_there));
+        self.nodes.retain(|_, formers| !formers.is_empty());
     }
 
     /// Those of a partition.
     pub(super) fn of(&self, partition: PartitionId) -> &BTreeSet<NodeId> {
-        self.0.get(&partition).unwrap_or(&NOBODY)
+        self.nodes.get(&partition).unwrap_or(&NOBODY)
     }
 }

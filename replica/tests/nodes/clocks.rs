@@ -77,7 +77,7 @@ fn nor_does_a_client_that_says_so_wherever_it_asks() {
     let observed = Observed { context: years_of(nodes.id(2)), seen: Vec::new() };
     let remove = request("k", Operation::Write(Write::RemoveObserved(CellId::value(), observed.into())));
     for at in [0, 1] {
-        assert!(matches!(nodes.ask(at, remove.clone())[..], [(_, Answer::Failed(Failure::Behind { .. }))]));
+        assert!(matches!(nodes.ask(at, remove.clone())[..], [(_, Answer::Failed(Failure::Application(_)))]));
     }
     assert!(nodes.contents(0).cells.is_empty());
 }

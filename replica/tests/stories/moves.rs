@@ -348,6 +348,52 @@ fn a_dead_node_that_never_owned_the_partition_blocks_no_strict_write_to_it() {
     }
 }
 
+/// The only owner by the first layout. Two others were to be owners before it, have not heard of it, and are silent.
+fn one_who_waits_for_two() -> Vec<Machine> {
+    let mut machines = cluster(&[1, 2, 3], &[1], 3);
+    machines.truncate(1);
+    machines[0].commit(&[LayoutChange::Leave(node(2)), LayoutChange::Leave(node(3)), LayoutChange::Replicas(1)]);
+    machines
+}
+
+fn is_strict_write_acknowledged(machines: &mut [Machine]) -> bool {
+    pass_time(machines, 120, &nothing_is_lost);
+    assert!(machines[0].serves(node(1)) && machines[0].cluster.view().alive.len() == machines.len());
+    write(machines, 0, "v", 1);
+    pass_time(machines, 2, &nothing_is_lost);
+    machines[0].has_answered
+}
+
+/// The story: it had missed no layout, so it knew of no former owners, and said so. Their strict reads missed what was
+/// acknowledged on its word.
+#[test]
+fn who_joins_does_not_vouch_for_what_was_before_its_time() {
+    let mut machines = one_who_waits_for_two();
+    let own = cluster(&[4], &[], 3)[0].cluster.view().members.clone();
+    machines.push(Machine::new(4, &Members { cluster: ClusterId::default(), ..own }));
+    machines[1].membership(|cluster, now, out| cluster.linked(node(1), now, out));
+    assert!(!is_strict_write_acknowledged(&mut machines));
+}
+
+/// The member list and the formers are not written in one batch.
+#[test]
+fn who_has_a_layout_on_disk_and_not_whom_it_made_a_former_owner_counts_everybody() {
+    let members = one_who_waits_for_two()[0].cluster.view().members.clone();
+    let mut machines = [Machine::started(1, &members, Incarnation(2), MemoryStore::new())];
+    assert!(!is_strict_write_acknowledged(&mut machines));
+}
+
+#[test]
+fn who_has_both_does_not_wait_again_for_those_who_have_spoken() {
+    let mut machines = cluster(&[1, 2], &[1], 1);
+    for _ in 0..2 {
+        machines[0].commit(&[LayoutChange::Leave(node(2))]);
+        pass_time(&mut machines, 40, &nothing_is_lost);
+    }
+    let (members, store) = (machines[0].cluster.view().members.clone(), machines[0].store.clone());
+    assert!(is_strict_write_acknowledged(&mut [Machine::started(1, &members, Incarnation(2), store)]));
+}
+
 /// A former owner that had not let go yet comes to serve in the place of one that is being filled, before the one that
 /// served last, which alone has what was acknowledged since.
 #[test]

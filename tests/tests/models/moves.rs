@@ -8,7 +8,7 @@
 //! write that was acknowledged; there is a way to the end from everywhere. (Design, 2.4, row 8; Dynamo, section 4.6.)
 //!
 //! Left out: disks and crashes (what is held is on disk: `stand_ins` has them), streams (with a clock comes all that a
-//! replica lacks of it), stand-ins, nodes that are replaced or removed, and cells: a clock is a set of writes. A member
+//! replica lacks of it), stand-ins, nodes that join, are replaced or removed, and cells: a clock is a set of writes. A member
 //! list that is under way for long is one that a third node passes on later. Who answers is left open: any owner may be
 //! thought away, except where nobody serves. A write is acknowledged by a strict quorum in the picture of its
 //! coordinator.
@@ -356,12 +356,11 @@ impl Moves {
         self.forget_what_is_void(world, to);
     }
 
-    /// `Core::on_may_own`, as if nobody else answered.
+    /// `Core::on_may_own`.
     fn vouch(&self, world: &mut World, from: usize, to: usize) -> Option<()> {
         let in_these_layouts = world.nodes[from].picture.layouts == world.nodes[to].picture.layouts;
         (self.vouches && (in_these_layouts || !self.has(Guard::VouchedUnderTheseLayouts))).then_some(())?;
         let (theirs, own) = (self.replicas_at(world, from), self.replicas_at(world, to));
-        own.contains(to).then_some(())?;
         world.nodes[to].before &= world.nodes[from].before | theirs.serving | theirs.filling | own.former;
         Some(())
     }

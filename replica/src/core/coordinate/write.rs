@@ -32,7 +32,8 @@ impl Core {
         // No other replica would take it, nor anything of this cell ever again.
         let slot = self.partitions[usize::from(partition.number())].as_ref();
         if slot.is_some_and(|slot| write.goes_beyond(&Horizon::at(step.now.wall_ms, &slot.roster))) {
-            return Err(Failure::Behind { missing: 1 });
+            let why = "BADCONTEXT it speaks of a run of a node that cannot have begun: read again";
+            return Err(Failure::Application(why.as_bytes().into()));
         }
         let stands_in = !self.is_replica(partition);
         let (limit_bytes, room_bytes) =
