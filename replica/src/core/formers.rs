@@ -22,7 +22,8 @@ impl Core {
     /// The picture was one, if any, and is another.
     pub(super) fn note_formers(&mut self, step: &mut Step<'_>, before: Option<&View>, view: &View) {
         let members: BTreeSet<NodeId> = view.members.current().map(|(node, _)| *node).collect();
-        self.formers.keep(|node| members.contains(node));
+        let is_another_member = |node: &NodeId| *node != view.me && members.contains(node);
+        self.formers.keep(is_another_member);
         let unseen = before.map(|before| owners_unseen(before, view));
         let loaded = std::mem::take(&mut self.formers.loaded);
         for partition in self.share().collect::<Vec<_>>() {
@@ -30,7 +31,7 @@ impl Core {
             let placement = before.map(|before| before.placement).or_else(|| loaded.get(&partition).copied());
             let is_other = placement != Some(view.placement);
             let between = unseen.as_ref().unwrap_or(if is_other { &members } else { &NOBODY });
-            let has_changed = self.formers.note(partition, (were, are), between.iter().copied(), self.me.node);
+            let has_changed = self.formers.note(partition, (were, are), between.iter().copied(), is_another_member);
             if has_changed {
                 self.compared_next.insert(partition.number());
             }
@@ -132,7 +133,7 @@ impl Formers {
         partition: PartitionId,
         (were, are): (Option<&Replicas>, &Replicas),
         between: impl Iterator<Item = NodeId>,
-        me: NodeId,
+        counts: impl Fn(&NodeId) -> bool,
     ) -> bool {
         let mut between = between.peekable();
         if were == Some(are) && between.peek().is_none() {
@@ -143,7 +144,7 @@ impl Formers {
         let before = self.of(partition).clone();
         let mut formers: BTreeSet<NodeId> = before.iter().copied().chain(between).collect();
         formers.extend(were.all().chain(comes_to_light.copied()));
-        formers.retain(|node| *node != me && !are.contains(*node));
+        formers.retain(|node| counts(node) && !are.contains(*node));
         let has_changed = formers != before;
         self.set(partition, formers);
         has_changed

@@ -375,6 +375,16 @@ fn who_joins_does_not_vouch_for_what_was_before_its_time() {
     assert!(!is_strict_write_acknowledged(&mut machines));
 }
 
+/// The story: by being removed they became former owners, and were waited for until the picture changed once more.
+#[test]
+fn nobody_waits_for_owners_that_were_removed() {
+    let mut machines = cluster(&[1, 2, 3], &[1, 2, 3], 3);
+    machines.truncate(1);
+    pass_time(&mut machines, 120, &nothing_is_lost);
+    machines[0].commit(&[LayoutChange::Remove(node(2)), LayoutChange::Remove(node(3))]);
+    assert!(is_strict_write_acknowledged(&mut machines));
+}
+
 /// The member list and the formers are not written in one batch.
 #[test]
 fn who_has_a_layout_on_disk_and_not_whom_it_made_a_former_owner_counts_everybody() {
