@@ -140,9 +140,7 @@ impl Core {
         let serves = view.replicas(partition).serving.contains(&self.me.node);
         // Reads go where writes go, so that a client's pipelined commands on one key take effect in their order.
         let follows_writes = matches!(request.operation, Operation::Write(_) | Operation::Read(_));
-        let coordinator = view.coordinator(partition);
-        let stand_in = || view.stand_ins(partition).into_iter().next().filter(|_| follows_writes);
-        let coordinator = coordinator.or_else(stand_in);
+        let coordinator = if follows_writes { self.asked_first(partition) } else { view.coordinator(partition) };
         let instead = coordinator.filter(|to| *to == self.me.node).and_then(|_| self.coordinates_instead(&request));
         match instead.or(coordinator) {
             Some(to) if self.reads_in_place_of(to, &request) => self.read_in_place(step, origin, request),
@@ -178,6 +176,12 @@ impl Core {
                 step.out.push(origin.fail(Failure::NoQuorum { needed, answered, silent, may_take_effect: false }));
             }
         }
+    }
+
+    /// Where reads and writes go: to the first owner that answers, or else to the first node that stands in.
+    fn asked_first(&self, partition: PartitionId) -> Option<NodeId> {
+        let view = self.view.as_ref()?;
+        view.coordinator(partition).or_else(|| view.stand_ins(partition).first().copied())
     }
 
     pub(super) fn can_be_read(&self, partition: PartitionId) -> bool {
@@ -266,7 +270,8 @@ impl Core {
     }
 
     /// Whoever is asked to coordinate does, or says that it cannot; it asks a third node only if that one knows more of
-    /// the partition. One that is no owner does if it sees none either: then it stands in.
+    /// the partition. One that is no owner does if it sees none either: then it stands in. Else it is the asker's way to
+    /// the node that it would ask itself.
     pub(super) fn on_forward(
         &mut self,
         step: &mut Step<'_>,
@@ -284,7 +289,9 @@ impl Core {
                     && view.coordinator(partition).is_none()
                     && view.stand_ins(partition).contains(&self.me.node))
         });
-        if let Some(to) = self.coordinates_instead(&request) {
+        let behind_this = || self.asked_first(partition).filter(|to| *to != from && *to != self.me.node);
+        let relays = follows_writes && !coordinates && self.timeout_ms(&request) > 0;
+        if let Some(to) = self.coordinates_instead(&request).or_else(|| relays.then(behind_this)?) {
             // Two that see the owners in another order do not pass it to and fro for long.
             request.timeout_ms = u32::try_from(self.timeout_ms(&request) * 3 / 4).ok();
             self.forward(step, origin, to, request);
@@ -611,6 +618,7 @@ impl Core {
     pub(super) fn settle_pending(&mut self, step: &mut Step<'_>) {
         self.go_on_under_this_placement(step);
         self.await_last_words(step);
+        self.await_writes_on_old_ways(step);
         for ticket in self.pending.keys().copied().collect::<Vec<_>>() {
             self.ask_the_rest(step, ticket);
             self.settle_one(step, ticket);

@@ -426,16 +426,42 @@ fn a_clock_is_told_only_when_what_it_counts_is_on_disk() {
     assert!(tells(&nodes.handle(0, Event::Flushed(upto))), "and told once it is");
 }
 
+/// The story: a node that was cut off from the owners asked its neighbour to stand in. That one heard them, and refused.
 #[test]
-fn one_that_does_not_stand_in_refuses_to_coordinate() {
+fn who_is_asked_to_stand_in_and_hears_an_owner_is_the_way_to_it() {
     let mut nodes = five();
-    let forward = Message::Forward(Ticket(7), request("k", Operation::Write(Write::RemoveKey)));
-    let from = nodes.id(4);
-    let replies = nodes.handle(3, Event::Peer(from, forward));
-    assert!(
-        matches!(&replies[..], [(_, Message::Forwarded(_, p, Answer::Failed(Failure::NotAnOwner)))] if *p == partition()),
-        "{replies:?}"
-    );
+    nodes.sees(3, &[3, 4]);
+    let answers = nodes.ask(3, request("cart", Operation::Write(Write::Set(b"milk".to_vec()))));
+    let Answer::Written(written) = answer(&answers) else { panic!("{answers:?}") };
+    assert_eq!((written.receipt.nodes(Part::Owner).count(), written.receipt.nodes(Part::StandIn).count()), (2, 0));
+    assert_eq!([0, 3, 4].map(|at| shown(&nodes, at, "cart").is_some()), [true, false, false]);
+    let answers = nodes.ask(3, request("cart", read_value()));
+    let Answer::Found(found) = answer(&answers) else { panic!("{answers:?}") };
+    assert!(found.cell(&CellId::value()).is_some());
+}
+
+/// Else the second of two pipelined writes would be there first, and be replaced by the first.
+#[test]
+fn no_write_overtakes_one_that_is_on_the_longer_way() {
+    let mut nodes = five();
+    let set = |value: &str| request("cart", Operation::Write(Write::Set(value.into())));
+    nodes.sees(3, &[3, 4]);
+    let first = nodes.handle(3, Event::Client(RequestId(98), set("first")));
+    nodes.sees(3, &ALL);
+    nodes.ask(3, set("second"));
+    let answers = nodes.answers_of(|nodes| nodes.deliver(3, first));
+    assert!(matches!(answers[..], [(_, Answer::Written(_)), (_, Answer::Written(_))]), "{answers:?}");
+    assert_eq!(shown(&nodes, 0, "cart").as_deref(), Some("second"));
+}
+
+#[test]
+fn nothing_is_passed_back_to_who_has_asked_nor_on_when_its_time_is_over() {
+    let mut nodes = five();
+    for (from, timeout_ms) in [(nodes.id(0), None), (nodes.id(4), Some(0))] {
+        let remove = replica::Request { timeout_ms, ..request("k", Operation::Write(Write::RemoveKey)) };
+        let refused = Message::Forwarded(Ticket(7), partition(), Answer::Failed(Failure::NotAnOwner));
+        assert_eq!(nodes.handle(3, Event::Peer(from, Message::Forward(Ticket(7), remove))), [(from, refused)]);
+    }
 }
 
 /// The node a read was passed on to was taken for dead before it had answered: the read failed, though two other owners

@@ -96,12 +96,14 @@ impl Nodes {
     /// Only these are up, and hear each other; they know it.
     pub(crate) fn up(&mut self, up: &[usize]) {
         self.up = up.to_vec();
+        up.iter().for_each(|at| self.sees(*at, up));
+    }
+
+    /// One node takes only these for up.
+    pub(crate) fn sees(&mut self, at: usize, up: &[usize]) {
         let (all, alive) = (self.ids(&(0..self.nodes.len()).collect::<Vec<_>>()), self.ids(up));
-        for at in up {
-            let view = picture(self.nodes[*at].id, &all, &self.ids(&self.filled), &alive, (&self.runs, &self.replaced));
-            let sent = self.handle(*at, Event::View(view));
-            self.deliver(*at, sent);
-        }
+        let view = picture(self.nodes[at].id, &all, &self.ids(&self.filled), &alive, (&self.runs, &self.replaced));
+        self.handle_quietly(at, Event::View(view));
     }
 
     /// Only these hold the partition: the other owners are being filled, from the next [`Nodes::up`] on.

@@ -8,7 +8,8 @@
 //! A node that is asked to end still answers what it was passed on before it said so. Where a write is among that which may
 //! not go to a second node, everything else that was passed on for its partition waits for those answers as well, and what
 //! comes behind waits here: who coordinates now may not know of the write yet. A node that was killed says nothing, and
-//! after [`LAST_WORDS_MS`] all goes on without it.
+//! after [`LAST_WORDS_MS`] all goes on without it. In the same way nothing takes a new way to a partition before the
+//! writes that took the old one are answered.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -26,7 +27,7 @@ const LOOKED_THROUGH: usize = 512;
 #[derive(Debug, Default)]
 pub(in crate::core) struct InPlace {
     reads: Vec<Ticket>,
-    /// What a node that has left the picture may still answer, and until when that is waited for.
+    /// What a node that is not asked any more may still answer, and until when that is waited for.
     last_words: Vec<(Ticket, u64)>,
     behind: Vec<Parked>,
 }
@@ -109,6 +110,18 @@ impl Core {
             {
                 *last_words_ms = Some(until_ms);
                 self.in_place.entry(pending.partition).or_default().last_words.push((*ticket, until_ms));
+            }
+        }
+    }
+
+    /// Has what comes next wait for the last write that was passed on, where that went to another node than it would now.
+    pub(super) fn await_writes_on_old_ways(&mut self, step: &Step<'_>) {
+        let Some(view) = &self.view else { return };
+        for (ticket, Pending { partition, what, .. }) in &self.pending {
+            let is_last = self.last_write_passed_on[usize::from(partition.number())] == *ticket;
+            let is_old_way = |to: &NodeId| view.alive.contains(to) && self.asked_first(*partition) != Some(*to);
+            if is_last && matches!(what, Awaited::Forwarded { to, .. } if is_old_way(to)) {
+                self.in_place.entry(*partition).or_default().last_words.push((*ticket, step.now.mono_ms));
             }
         }
     }
