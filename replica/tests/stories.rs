@@ -472,7 +472,8 @@ fn an_owner_being_filled_does_not_count_before_it_has_caught_up() {
     assert!((0..20).all(|_| !says(Event::Tick)));
     let delta = Message::Delta(Ticket(1), partition(), Medium::Memory, vec![set("k", dot(1, 1), &[])]);
     says(Event::Peer(node(1), delta));
-    assert!(says(Event::Flushed(replica::BatchSeq(1))) || (0..20).any(|_| says(Event::Tick)));
+    // The second batch takes the event out of the log: everybody has it.
+    assert!((0..20).any(|_| says(Event::Tick) || says(Event::Flushed(replica::BatchSeq(2)))));
 }
 
 /// Two layouts in quick succession: owners that came back said that they have to be filled, and those before them had

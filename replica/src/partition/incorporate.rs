@@ -6,7 +6,7 @@ use crate::id::{Cell, Context, Dot};
 use crate::message::{Change, KeyState};
 use crate::partition::{OpenCell, OpenKey, Partition};
 use crate::place::{CellId, Place};
-use crate::record::{CellState, DotTable, encode};
+use crate::record::CellState;
 use crate::store::{StoreError, Txn};
 
 /// A merge that changed what is live in a cell.
@@ -103,7 +103,7 @@ impl Partition {
         {
             cell.state.live.insert(change.dot, entry.clone());
             if matches!(entry.content, crdt::Content::Reset { .. }) {
-                txn.put(DotTable::Resets.record(self.id, &change.dot), encode(&change.place));
+                self.note_reset(txn, &change.dot, &change.place);
             }
         }
         self.count_in(txn, change.dot, &change.place);
@@ -163,8 +163,7 @@ impl Partition {
             Ok(outcome) => {
                 for dot in &outcome.added {
                     if let Some(crdt::Content::Reset { .. }) = after.get(dot).map(|entry| &entry.content) {
-                        let place = Place::Cell(open.key.clone(), id.clone());
-                        txn.put(DotTable::Resets.record(self.id, dot), encode(&place));
+                        self.note_reset(txn, dot, &Place::Cell(open.key.clone(), id.clone()));
                     }
                 }
                 cell.state.live = after;

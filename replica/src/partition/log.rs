@@ -4,6 +4,7 @@
 //! furthest behind is forgotten: when they are back, their clocks do not cover what is not logged any more, and the
 //! partition is streamed to them (`sync.rs`). Nothing else relies on the log: cells say themselves what they have seen.
 
+use std::collections::VecDeque;
 use std::ops::ControlFlow;
 
 use crate::id::{Context, Dot, NodeId};
@@ -18,6 +19,8 @@ pub(super) const PRUNED_AT_ONCE: usize = 4_096;
 const PRUNED_FROM_EVENTS: u64 = 32;
 /// So many records of a log that was there at the start are counted per round.
 const COUNTED_AT_ONCE: usize = 4_096;
+/// Of so many events that were logged last it is known without a look at the store that they are there.
+const LATEST_EVENTS: usize = 256;
 
 #[derive(Debug, Default)]
 pub(super) struct Log {
@@ -29,6 +32,8 @@ pub(super) struct Log {
     forgotten: Context,
     /// What every replica has, and may still be logged.
     stale: Context,
+    /// What was logged last and is there still, with the bytes of its place.
+    latest: VecDeque<(Dot, usize)>,
 }
 
 /// How much of the log that was there at the start has been counted.
@@ -53,6 +58,11 @@ impl Log {
         }
     }
 
+    /// What a record counts for.
+    fn counted_bytes(&self, path: &[u8], place_bytes: usize) -> u64 {
+        if self.has_counted(path) { (path.len() + place_bytes) as u64 } else { 0 }
+    }
+
     /// Is anything logged, perhaps, that every replica has?
     pub(super) fn has_stale(&self) -> bool {
         !self.stale.is_empty()
@@ -67,17 +77,15 @@ impl Log {
     }
 }
 
-fn record_bytes(path: &[u8], place: &[u8]) -> u64 {
-    (path.len() + place.len()) as u64
-}
-
 impl Partition {
     /// Logs what an event touched.
     pub(super) fn log(&mut self, txn: &mut Txn<'_>, dot: Dot, place: &Place) {
         let (path, place) = (DotTable::Log.record(self.id, &dot), record::encode(place));
-        if self.log.has_counted(&path) {
-            self.log.bytes += record_bytes(&path, &place);
+        self.log.bytes += self.log.counted_bytes(&path, place.len());
+        if self.log.latest.len() == LATEST_EVENTS {
+            self.log.latest.pop_front();
         }
+        self.log.latest.push_back((dot, place.len()));
         txn.put(path, place);
     }
 
@@ -100,7 +108,7 @@ impl Partition {
         };
         let (mut bytes, mut records, mut last) = (0, 0, None);
         txn.scan(&table, &start, &mut |path, place| {
-            bytes += record_bytes(path, place);
+            bytes += (path.len() + place.len()) as u64;
             records += 1;
             last = Some(path.to_vec());
             if records < COUNTED_AT_ONCE { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
@@ -150,9 +158,32 @@ impl Partition {
         Ok(())
     }
 
-    fn prune_log(&mut self, txn: &mut Txn<'_>, fresh: &Context) -> Result<Context, StoreError> {
+    /// Removes these events, or the first of them; says which.
+    fn prune_log(&mut self, txn: &mut Txn<'_>, events: &Context) -> Result<Context, StoreError> {
+        let mut pruned = self.prune_latest(txn, events);
+        pruned.union(&self.prune_earlier(txn, &events.minus(&pruned))?);
+        Ok(pruned)
+    }
+
+    /// While all owners answer these are all, and nothing is read.
+    fn prune_latest(&mut self, txn: &mut Txn<'_>, events: &Context) -> Context {
+        let mut pruned = Context::new();
+        for (dot, place_bytes) in std::mem::take(&mut self.log.latest) {
+            if events.contains(&dot) {
+                let path = DotTable::Log.record(self.id, &dot);
+                self.log.bytes = self.log.bytes.saturating_sub(self.log.counted_bytes(&path, place_bytes));
+                txn.remove(path);
+                pruned.insert(dot);
+            } else {
+                self.log.latest.push_back((dot, place_bytes));
+            }
+        }
+        pruned
+    }
+
+    fn prune_earlier(&mut self, txn: &mut Txn<'_>, events: &Context) -> Result<Context, StoreError> {
         let (mut paths, mut done, mut bytes) = (Vec::new(), Context::new(), 0);
-        for (first_dot, last_dot) in fresh.stretches() {
+        for (first_dot, last_dot) in events.stretches() {
             let [first, last] = [&first_dot, &last_dot].map(|dot| DotTable::Log.record(self.id, dot));
             let mut last_pruned = None;
             txn.scan(&DotTable::Log.all(self.id), &first, &mut |key, place| {
@@ -163,7 +194,7 @@ impl Partition {
                     last_pruned = paths.last().cloned();
                     return ControlFlow::Break(());
                 }
-                bytes += if self.log.has_counted(key) { record_bytes(key, place) } else { 0 };
+                bytes += self.log.counted_bytes(key, place.len());
                 paths.push(key.to_vec());
                 ControlFlow::Continue(())
             })?;

@@ -26,6 +26,8 @@ pub(crate) struct Stability {
     settled: Context,
     /// Was more stable than settled, last?
     is_unsettled: bool,
+    /// Is it known that no reset waits to settle? Then none is looked for.
+    has_no_resets: bool,
     /// What was stable when the wait began, and what must be stable for it to be settled.
     settling: Option<(Context, Context)>,
     /// Whose word is wanted on runs of increments that settled resets have seen.
@@ -188,9 +190,15 @@ impl Partition {
         Ok(())
     }
 
+    /// Notes where a counter's reset waits to settle.
+    pub(super) fn note_reset(&mut self, txn: &mut Txn<'_>, dot: &Dot, place: &Place) {
+        self.stability.has_no_resets = false;
+        txn.put(DotTable::Resets.record(self.id, dot), record::encode(place));
+    }
+
     /// A reset that every replica has, and that no late increment can need, goes - unless a live tally is still
     /// read against it; the tally's next increment carries the mark on, and then it goes.
-    pub(crate) fn drop_settled_resets(&mut self, txn: &mut Txn<'_>) -> Result<(), StoreError> {
+    fn drop_settled_resets(&mut self, txn: &mut Txn<'_>) -> Result<(), StoreError> {
         self.lost.is_going_over = true;
         let dropped = self.drop_those_settled(txn);
         self.lost.is_going_over = false;
@@ -200,10 +208,13 @@ impl Partition {
     fn drop_those_settled(&mut self, txn: &mut Txn<'_>) -> Result<(), StoreError> {
         let prefix = DotTable::Resets.all(self.id);
         let mut waiting = Vec::new();
-        txn.scan(&prefix, &prefix, &mut |path, place| {
-            waiting.push((path.to_vec(), place.to_vec()));
-            ControlFlow::Continue(())
-        })?;
+        if !self.stability.has_no_resets {
+            txn.scan(&prefix, &prefix, &mut |path, place| {
+                waiting.push((path.to_vec(), place.to_vec()));
+                ControlFlow::Continue(())
+            })?;
+        }
+        self.stability.has_no_resets = waiting.is_empty();
         self.stability.asked_of.clear();
         let mut closing = BTreeSet::new();
         for (path, place) in waiting {

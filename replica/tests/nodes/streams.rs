@@ -185,3 +185,20 @@ fn what_is_on_its_way_is_not_sent_again() {
     three.up(&[0, 1, 2]);
     assert_eq!(ask(&mut three, None), 1);
 }
+
+/// The last events are known to be logged, and those before them are looked for: both go, and are counted as gone.
+#[test]
+fn a_log_that_all_have_caught_up_with_is_empty_and_has_all_its_room_again() {
+    let mut nodes = Nodes::new(3, Settings { log_bytes: 30_000, ..Settings::default() });
+    for round in 0..5 {
+        nodes.up(&[0, 1]);
+        for n in 0..600 {
+            nodes.ask(0, request(&format!("k{n}"), Operation::Write(Write::Set(vec![round]))));
+        }
+        nodes.pass_time(40);
+        assert_eq!(nodes.logged(0), 600, "round {round}");
+        nodes.up(&[0, 1, 2]);
+        nodes.pass_time(40);
+        assert_eq!([0, 1, 2].map(|at| nodes.logged(at)), [0; 3], "round {round}");
+    }
+}

@@ -255,6 +255,16 @@ impl Nodes {
         node.core.contents(partition(), &node.store).expect("it reads")
     }
 
+    /// How many events a node has in its log.
+    pub(crate) fn logged(&self, at: usize) -> usize {
+        let mut events = 0;
+        let counted = self.nodes[at].store.scan(b"L", b"L", &mut |_, _| {
+            events += 1;
+            std::ops::ControlFlow::Continue(())
+        });
+        counted.map(|()| events).expect("it reads")
+    }
+
     /// What a node sends upon an event.
     pub(crate) fn handle(&mut self, at: usize, event: Event) -> Vec<(NodeId, Message)> {
         let now = self.now(at);
