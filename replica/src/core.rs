@@ -412,7 +412,7 @@ impl Core {
                 self.on_delta(step, (from, counting), ticket, partition, medium, &changes);
             }
             Message::DeltaWritten(ticket, partition, medium, written, changes) => {
-                self.on_written(step, from, ticket, (partition, medium), *written, &changes);
+                self.on_written(step, from, ticket, (partition, medium), written, &changes);
             }
             Message::DeltaHeld(ticket, _, medium) => self.on_held(step, from, ticket, medium, None),
             Message::HeldUnder(ticket, _, medium, placement) => {
@@ -556,9 +556,14 @@ impl Core {
 
     fn release(&mut self, step: &mut Step<'_>, until: Until, action: Action) {
         match self.waits_for(until) {
-            Some(seq) => self.held.entry(seq).or_default().push(Held::Action(action)),
+            Some(seq) => self.hold(seq, Held::Action(action)),
             None => step.out.push(action),
         }
+    }
+
+    fn hold(&mut self, until: BatchSeq, held: Held) {
+        // Mostly one thing waits for a batch, and room for four is beyond what allocators have at hand.
+        self.held.entry(until).or_insert_with(|| Vec::with_capacity(1)).push(held);
     }
 
     /// The batch that an answer about the partition has to wait for.

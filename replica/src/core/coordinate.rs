@@ -49,9 +49,8 @@ pub(super) struct Pending {
 }
 
 #[derive(Debug)]
-#[expect(clippy::large_enum_variant, reason = "moved once into its table and once out; a box would cost more")]
 enum Awaited {
-    Write(Written),
+    Write(Box<Written>),
     Read(Box<Reading>),
     Explain {
         order: Vec<(NodeId, Part)>,
@@ -562,7 +561,7 @@ impl Core {
             Verdict::Reached => match self.pending.remove(&ticket) {
                 Some(Pending { origin, partition, receipt, what: Awaited::Write(written), .. }) => {
                     let keeps_session = written.seen.is_some();
-                    let answer = origin.answer(Answer::Written(Written { receipt, ..written }));
+                    let answer = origin.answer(Answer::Written(Written { receipt, ..*written }));
                     match keeps_session {
                         // What a session has seen is to be found again, after a power loss too.
                         true => self.release(step, Until::Promised(self.batch_of(partition)), answer),

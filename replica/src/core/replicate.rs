@@ -65,7 +65,7 @@ impl Core {
             let held = Message::HeldUnder(ticket, partition, medium, placement);
             self.release(step, until, Action::Send(counting, held));
         } else if let Some(seq) = self.waits_for(until) {
-            self.held.entry(seq).or_default().push(Held::OwnWrite(ticket, medium));
+            self.hold(seq, Held::OwnWrite(ticket, medium));
         } else {
             self.on_held(step, self.me.node, ticket, medium, None);
         }

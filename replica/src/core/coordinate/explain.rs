@@ -47,7 +47,7 @@ impl Core {
         let task = Task { timeout_ms: task.timeout_ms.min(most_ms), ..task };
         self.pending.insert(ticket, task.pending(step, what));
         match self.waits_for(Until::OnDisk(self.batch_of(partition))).filter(|_| medium == Medium::Disk) {
-            Some(seq) => self.held.entry(seq).or_default().push(Held::OwnReport(ticket, Box::new(own))),
+            Some(seq) => self.hold(seq, Held::OwnReport(ticket, Box::new(own))),
             None => self.on_inspected(step, self.me.node, ticket, own),
         }
     }

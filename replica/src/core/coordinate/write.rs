@@ -110,7 +110,7 @@ impl Core {
         let copies = std::iter::repeat_n(changes, others.len());
         let deltas = copies.map(|changes| Message::Delta(ticket, partition, asked, changes));
         step.out.extend(others.into_iter().zip(deltas).map(|(node, delta)| Action::Send(node, delta)));
-        self.pending.insert(ticket, task.pending(step, Awaited::Write(written)));
+        self.pending.insert(ticket, task.pending(step, Awaited::Write(Box::new(written))));
         self.say_held(step, self.me.node, ticket, partition, asked);
         Ok(())
     }
@@ -134,7 +134,7 @@ impl Core {
         from: NodeId,
         ticket: Ticket,
         (partition, medium): (PartitionId, Medium),
-        mut written: Written,
+        mut written: Box<Written>,
         changes: &[Change],
     ) {
         let holders = std::mem::take(&mut written.receipt.holders);
