@@ -32,6 +32,13 @@ const PIECES_UNDER_WAY: usize = 2;
 
 /// How often a batch is written at most where nobody waits for the disk: what comes meanwhile goes together.
 const PACE: Duration = Duration::from_millis(2);
+/// The same after a batch of many small records. Records go into an engine in their order, and the closer they stand to
+/// each other the less of it is read from memory: ten times as many at once cost each little more than half.
+const BUSY_PACE: Duration = Duration::from_millis(20);
+/// So many are many,
+const BUSY_RECORDS: usize = 64;
+/// and with so many bytes more at once would save little.
+const BUSY_UPTO_BYTES: usize = 1024 * 1024;
 
 /// How the process ends when the disk fails: EX_IOERR of sysexits.h.
 const EXIT_DISK: i32 = 74;
@@ -83,7 +90,7 @@ pub enum Progress {
 pub type OnProgress = Box<dyn Fn(usize, Progress) + Send>;
 
 enum Job {
-    Batch { worker: usize, seq: BatchSeq, edits: Arc<Edits> },
+    Batch { worker: usize, seq: BatchSeq, edits: Arc<Edits>, size_bytes: usize },
     Record { key: Vec<u8>, value: Vec<u8>, done: Option<Sender<()>> },
 }
 
@@ -245,8 +252,9 @@ impl DiskView {
     pub fn submit_all(&mut self) {
         if !self.staged.is_empty() {
             let (seq, edits) = (self.staged_seq, Arc::new(std::mem::take(&mut self.staged)));
-            self.layers.push_back((seq, Arc::clone(&edits), std::mem::take(&mut self.staged_bytes)));
-            self.disk.send(Job::Batch { worker: self.worker, seq, edits });
+            let size_bytes = std::mem::take(&mut self.staged_bytes);
+            self.layers.push_back((seq, Arc::clone(&edits), size_bytes));
+            self.disk.send(Job::Batch { worker: self.worker, seq, edits, size_bytes });
         }
     }
 
@@ -370,9 +378,9 @@ impl Writer {
             };
             if let Some(job) = job {
                 let began = Instant::now();
-                self.write(job, queue);
+                let pace = self.write(job, queue);
                 if self.durability != Durability::Always {
-                    std::thread::sleep(PACE.saturating_sub(began.elapsed()));
+                    std::thread::sleep(pace.saturating_sub(began.elapsed()));
                 }
             }
             if last_sync.elapsed() >= INTERVAL {
@@ -382,16 +390,15 @@ impl Writer {
         }
     }
 
-    /// Writes the job and everything that waits behind it as one batch.
-    fn write(&mut self, first: Job, queue: &Receiver<Job>) {
+    /// Writes the job and everything that waits behind it as one batch; says how long after it the next is best begun.
+    fn write(&mut self, first: Job, queue: &Receiver<Job>) -> Duration {
         let (mut batches, mut own, mut waiting, mut bytes) = (Vec::new(), Edits::new(), Vec::new(), 0);
         let mut reached: BTreeMap<usize, BatchSeq> = BTreeMap::new();
         let mut next = Some(first);
         while let Some(job) = next {
             match job {
-                Job::Batch { worker, seq, edits } => {
-                    bytes +=
-                        edits.iter().map(|(key, edit)| key.len() + edit.as_ref().map_or(0, Vec::len)).sum::<usize>();
+                Job::Batch { worker, seq, edits, size_bytes } => {
+                    bytes += size_bytes;
                     reached.insert(worker, seq);
                     batches.push(edits);
                 }
@@ -421,6 +428,8 @@ impl Writer {
             // Whoever waited may be gone.
             let _ = done.send(());
         }
+        let records: usize = batches.iter().map(|edits| edits.len()).sum();
+        if records >= BUSY_RECORDS && bytes < BUSY_UPTO_BYTES { BUSY_PACE } else { PACE }
     }
 
     fn commit(&self, batches: &[Arc<Edits>], own: &Edits, sync: Sync) {
