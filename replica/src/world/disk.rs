@@ -1,5 +1,6 @@
 //! A disk with a page cache: what is written is visible at once and durable only after a sync; a crash keeps a
-//! prefix of what was not yet synced, and no half of any batch.
+//! prefix of what was not yet synced, and no half of any batch. That is what the engines make of any subset of
+//! lost and torn sectors, which their own tests hold them to.
 
 use std::collections::VecDeque;
 

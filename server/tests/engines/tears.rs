@@ -1,7 +1,9 @@
 //! What the disk may look like after the power went while a batch was written: its last pages are there, or not, or
 //! some of them.
 
+use std::collections::BTreeSet;
 use std::fs;
+use std::path::Path;
 
 use server::engine::{EVERYTHING, EngineKind, Sync, open};
 use server::error::Error;
@@ -9,6 +11,7 @@ use server::error::Error;
 use crate::store::{Batch, ON_DISK, Records, all, apply, copy, files, folder_in_memory, noise, opened, write};
 
 const PAGE: usize = 4096;
+const SECTOR: usize = 512;
 
 /// Batches with values of several pages. Then one more is written, behind the back of the ledger: nobody was promised
 /// it.
@@ -69,6 +72,64 @@ fn a_torn_unacknowledged_tail_opens_without_it_whichever_of_its_pages_are_missin
             }
         }
         assert!(opened_without > 0 && opened_with == 0, "{opened_without} without, {opened_with} with");
+    }
+}
+
+/// The journal, or the one file, without the zeros that follow.
+fn main_file(folder: &Path, kind: EngineKind) -> (&'static str, Vec<u8>) {
+    let name = if kind == EngineKind::Fjall { "records/1.jnl" } else { "records.redb/data.redb" };
+    let mut bytes = fs::read(folder.join(name)).unwrap();
+    if kind == EngineKind::Fjall {
+        bytes.truncate(bytes.iter().rposition(|byte| *byte != 0).map_or(0, |last| last + 1));
+    }
+    (name, bytes)
+}
+
+/// Of the sectors that were written since the last sync any may have reached the disk, in any order, whole or in part. This
+/// is why the simulator's disks lose nothing but whole batches from the end.
+#[test]
+fn whichever_unsynced_sectors_are_lost_or_torn_the_batches_up_to_some_one_are_left() {
+    for kind in ON_DISK {
+        let (folder, synced, mut random) = (folder_in_memory(), folder_in_memory(), fastrand::Rng::with_seed(5));
+        let engine = opened(kind, folder.path());
+        let mut put = |n: u8, sync: Sync, records: &mut Records| {
+            let mut value = || Some(noise(random.u64(..), random.usize(..3_000)));
+            let batch: Batch =
+                [(b"x".to_vec(), value()), (vec![b'y', n], value()), (vec![b'y', n / 2 + 100], None)].into();
+            write(engine.as_ref(), &batch, sync);
+            apply(records, &batch);
+            records.clone()
+        };
+        let mut records = Records::new();
+        (100..108).for_each(|n| drop(put(n, Sync::Disk, &mut records)));
+        let (name, before) = main_file(folder.path(), kind);
+        copy(folder.path(), synced.path());
+        fs::write(synced.path().join(name), &before).unwrap();
+        let mut states = vec![records.clone()];
+        states.extend((0..12).map(|n| put(n, Sync::Later, &mut records)));
+        // The power goes during this sync.
+        engine.sync().unwrap();
+        let (_, after) = main_file(folder.path(), kind);
+
+        let mut met = BTreeSet::new();
+        for trial in 0..200 {
+            let (mut bytes, one_in) = (before.clone(), [2, 10, 50, 1_000][trial % 4]);
+            bytes.resize(after.len().max(before.len()), 0);
+            for (old, new) in bytes.chunks_mut(SECTOR).zip(after.chunks(SECTOR)) {
+                let lost_from = if random.bool() { 0 } else { random.usize(..new.len()) };
+                let reached = if random.usize(..one_in) == 0 { lost_from } else { new.len() };
+                old[..reached].copy_from_slice(&new[..reached]);
+            }
+            let crashed = folder_in_memory();
+            copy(synced.path(), crashed.path());
+            fs::write(crashed.path().join(name), bytes).unwrap();
+            let engine = open(kind, crashed.path()).unwrap_or_else(|why| panic!("{kind:?}, trial {trial}: {why}"));
+            let left = all(engine.as_ref(), EVERYTHING).unwrap();
+            met.insert(
+                states.iter().position(|state| *state == left).unwrap_or_else(|| panic!("{kind:?}, trial {trial}")),
+            );
+        }
+        assert!(met.contains(&0) && met.contains(&12), "{kind:?}: {met:?}");
     }
 }
 
