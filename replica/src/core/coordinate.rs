@@ -276,7 +276,7 @@ impl Core {
         step: &mut Step<'_>,
         from: NodeId,
         ticket: Ticket,
-        mut request: Request,
+        request: Request,
         share: Option<Share>,
     ) {
         let origin = Origin::Node(from, ticket, request.partition);
@@ -291,9 +291,7 @@ impl Core {
         let behind_this = || self.asked_first(partition).filter(|to| *to != from && *to != self.me.node);
         let relays = follows_writes && !coordinates && self.timeout_ms(&request) > 0;
         if let Some(to) = self.coordinates_instead(&request).or_else(|| relays.then(behind_this)?) {
-            // Two that see the owners in another order do not pass it to and fro for long.
-            request.timeout_ms = u32::try_from(self.timeout_ms(&request) * 3 / 4).ok();
-            self.forward(step, origin, to, request);
+            self.pass_on(step, origin, to, request);
         // What looks at a whole partition is not answered by one that has only a part of it.
         } else if coordinates && (follows_writes || self.can_be_read(partition)) {
             self.coordinate(step, origin, request, share.map(|share| (from, share)));
@@ -417,7 +415,7 @@ impl Core {
     }
 
     /// A request has failed here, and nothing has changed. Where that is for a record that cannot be read, the next
-    /// owner may have it.
+    /// owner may have it; where this node may stand in for no more, the next one may.
     fn fail_here(&mut self, step: &mut Step<'_>, origin: Origin, request: Request, failure: Failure) {
         let partition = request.partition;
         // What a client has asked for here the owners before this one may have as well.
@@ -425,15 +423,30 @@ impl Core {
             let view = self.view.as_ref().filter(|_| matches!(origin, Origin::Client(_)))?;
             view.coordinator(partition).filter(|node| *node != self.me.node)
         };
-        let next = self.next_owner(partition, self.me.node).or_else(before);
-        match next.filter(|_| matches!(failure, Failure::Store(_))) {
-            Some(next) => {
-                // What is damaged is found, and healed.
-                self.scrub_now();
-                self.forward(step, origin, next, request);
-            }
-            None => step.out.push(origin.fail(failure)),
+        let next = match failure {
+            Failure::Store(_) => self.next_owner(partition, self.me.node).or_else(before),
+            Failure::StandInFull { .. } => self.next_stand_in(partition).filter(|_| self.timeout_ms(&request) > 0),
+            _ => None,
+        };
+        let Some(next) = next else { return step.out.push(origin.fail(failure)) };
+        if matches!(failure, Failure::Store(_)) {
+            // What is damaged is found, and healed.
+            self.scrub_now();
+            self.forward(step, origin, next, request);
+        } else {
+            self.pass_on(step, origin, next, request);
         }
+    }
+
+    /// The node that stands in behind this one.
+    fn next_stand_in(&self, partition: PartitionId) -> Option<NodeId> {
+        self.view.as_ref()?.stand_ins(partition).into_iter().skip_while(|node| *node != self.me.node).nth(1)
+    }
+
+    /// Forwards with less time: nodes with other pictures do not pass it to and fro for long.
+    fn pass_on(&mut self, step: &mut Step<'_>, origin: Origin, to: NodeId, mut request: Request) {
+        request.timeout_ms = u32::try_from(self.timeout_ms(&request) * 3 / 4).ok();
+        self.forward(step, origin, to, request);
     }
 
     /// What this node and the other replicas lack of each other.

@@ -289,6 +289,21 @@ fn nobody_stands_in_for_more_than_it_may() {
     assert!(matches!(answer(&nodes.ask(3, set("e"))), Answer::Written(_)));
 }
 
+/// The story: the first node that stood in was full, and every write failed beside others that had room.
+#[test]
+fn where_the_first_that_stands_in_is_full_the_next_one_does() {
+    let mut nodes = Nodes::new(5, Settings { stand_in_bytes: 1_500, ..Settings::default() });
+    let set = |key: &str| request(key, Operation::Write(Write::Set(vec![b'v'; 600])));
+    nodes.up(&[4]);
+    ["a", "b"].into_iter().for_each(|key| drop(nodes.ask(4, set(key))));
+    nodes.up(&[3, 4]);
+    for (at, key) in [(3, "c"), (4, "d")] {
+        assert!(matches!(answer(&nodes.ask(at, set(key))), Answer::Written(_)), "asked at {at}");
+        assert_eq!([3, 4].map(|at| shown(&nodes, at, key).is_some()), [true, false]);
+    }
+    assert_eq!(*answer(&nodes.ask(4, set("e"))), Answer::Failed(Failure::StandInFull { limit_bytes: 1_500 }));
+}
+
 /// An increment that a stand-in adds to a run which a removal has seen must not bring back what was removed, however
 /// long ago the owners have settled the removal among themselves.
 #[test]

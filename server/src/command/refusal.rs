@@ -80,7 +80,7 @@ fn refusal_of(failure: &Failure, node: &Node) -> Reply {
             "ERR the siblings of this cell would be more than {limit_bytes} bytes together: replace some with their context"
         )),
         Failure::StandInFull { limit_bytes } => Reply::error(format!(
-            "BUSY no owner of the key answers, and this node keeps {limit_bytes} bytes for absent owners already (CONFIG SET stand-in-bytes)"
+            "BUSY no owner of the key answers, and those that stand in keep as much for absent owners as they may, the last of them {limit_bytes} bytes (CONFIG SET stand-in-bytes)"
         )),
         Failure::NoQuorum { needed, answered, silent, may_take_effect } => Reply::error(format!(
             "NOQUORUM {}/{needed} owners answered: {}; not: {}; {}{}",
