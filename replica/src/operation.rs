@@ -455,8 +455,8 @@ pub struct OwnerReport {
 pub struct PeerEntropy {
     /// The other node.
     pub node: NodeId,
-    /// Events that are here and, by its last word, not there. Of one that answers those it was told of: others are still on
-    /// their way.
+    /// Events that are here and, by its last word, not there. Of one that answers only those that have been here for
+    /// some seconds: of later ones its word cannot be expected yet.
     pub missing_there: u64,
     /// Events that are there and not here.
     pub missing_here: u64,

@@ -18,6 +18,7 @@ mod incorporate;
 mod inspect;
 mod introduced;
 mod keys;
+mod lately;
 mod log;
 mod lost;
 mod map;
@@ -54,6 +55,7 @@ use crate::place::Place;
 use crate::record::{self, DotTable, Meta};
 use crate::store::{BatchSeq, Store, StoreError, Txn};
 use ends::Ends;
+use lately::Lately;
 use log::Log;
 use lost::Lost;
 use order::Orders;
@@ -145,6 +147,7 @@ pub(crate) struct Partition {
     pub(crate) roster: Arc<Roster>,
     pub(crate) peers: BTreeMap<NodeId, Peer>,
     stability: Stability,
+    lately: Lately,
     log: Log,
     lost: Lost,
     shown: Shown,
@@ -203,6 +206,7 @@ impl Partition {
             others: Vec::new(),
             peers: BTreeMap::new(),
             stability: Stability::default(),
+            lately: Lately::default(),
             log: Log::default(),
             lost: Lost::default(),
             shown: Shown::default(),
@@ -259,8 +263,14 @@ impl Partition {
     }
 
     /// A round has passed.
-    pub(crate) fn age_orders(&mut self) {
+    pub(crate) fn age(&mut self, now_ms: u64) {
         self.orders.get_mut().age();
+        self.lately.note(&self.meta.clock, now_ms);
+    }
+
+    /// What it has had for so long that it cannot be on its way to a replica that answers any more.
+    pub(crate) fn due(&self) -> Context {
+        self.lately.due_of(&self.meta.clock)
     }
 
     /// Mints under a new incarnation from now on.
@@ -281,6 +291,8 @@ impl Partition {
         // Those who were there have seen what there was, and who is there now has not spoken yet of what is over.
         self.show();
         self.forget_words();
+        // Who is back was not sent what was written meanwhile.
+        self.lately = Lately::all_of(&self.meta.clock);
     }
 
     /// Notes that it holds so much for owners that did not answer.

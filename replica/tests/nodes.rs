@@ -6,6 +6,8 @@ mod alone;
 mod clocks;
 #[path = "nodes/deadlines.rs"]
 mod deadlines;
+#[path = "nodes/entropy.rs"]
+mod entropy;
 #[path = "nodes/hedged.rs"]
 mod hedged;
 #[path = "nodes/orders.rs"]

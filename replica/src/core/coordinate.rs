@@ -455,11 +455,10 @@ impl Core {
         // One that only stands in lacks nothing.
         let is_replica = self.is_replica(partition);
         let differs = |slot: &Partition| {
-            // Who answers has been told of so much: what came here since is on its way to it.
             let answers = |node: &NodeId| self.view.as_ref().is_some_and(|view| view.alive.contains(node));
-            let due = |node: &NodeId, peer: &Peer| match &peer.told {
-                Some((_, told)) if answers(node) && peer.is_fresh => peer.clock.lacking(told),
-                _ => peer.clock.lacking(slot.clock()),
+            let due = |node: &NodeId, peer: &Peer| match answers(node) && peer.is_fresh {
+                true => peer.clock.lacking(&slot.due()),
+                false => peer.clock.lacking(slot.clock()),
             };
             let peers = slot.peers.iter().map(|(node, peer)| PeerEntropy {
                 node: *node,

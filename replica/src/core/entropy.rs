@@ -23,7 +23,7 @@ impl Core {
         let (Some(view), Some(partition)) = (self.view.clone(), PartitionId::new(number)) else { return };
         self.ask_after_formers(step, &view, partition);
         let Some(slot) = self.partitions[usize::from(number)].as_mut() else { return };
-        slot.age_orders();
+        slot.age(step.now.mono_ms);
         let me = self.me.node;
         let replicas = view.replicas(partition);
         let (owner, holds) = (replicas.contains(me), slot.holds_anything());
