@@ -4,7 +4,7 @@
 //! `cargo bench -p server --bench bars [-- part of a name ..]` (needs Debian's packages redis-server and redis-tools;
 //! about seven minutes for everything). Both servers promise the same: `everysec` is `appendfsync everysec` beside
 //! `--durability interval`, `always` is `appendfsync always` beside `--durability always`. A line per figure,
-//! tab-separated: name, ours, peer or bar, ratio.
+//! tab-separated: name, ours, peer or bar, ratio. `BARS_PROGRAM` names another build of `dotted` to be measured.
 
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::net::TcpStream;
@@ -174,6 +174,8 @@ fn three_nodes(chosen: &Chosen, directory: &Path) {
         }
     }
     if chosen.has(names[2]) {
+        // Or the healthy ones would be measured while they tidy up after the load.
+        nodes.iter().for_each(|(node, _)| wait_until_quiet(node.0.id()));
         stalled(nodes[0].0.0.id(), nodes[1].1);
     }
 }
@@ -267,7 +269,7 @@ fn redis(directory: &Path, promise: &str) -> Server {
 }
 
 fn dotted(data: &Path, more: &[&str]) -> (Server, u16, String) {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_dotted"));
+    let mut command = Command::new(std::env::var_os("BARS_PROGRAM").unwrap_or(env!("CARGO_BIN_EXE_dotted").into()));
     command.args(["serve", "--listen", "127.0.0.1:0", "--data"]).arg(data).args(more).stderr(Stdio::piped());
     let mut child = command.spawn().expect("the binary runs");
     let mut lines = BufReader::new(child.stderr.take().expect("piped")).lines();
