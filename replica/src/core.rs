@@ -80,6 +80,8 @@ pub struct Core {
     scales: Scales,
     hedges: Hedges,
     refused_to_stand_in: u64,
+    /// Partitions of which no owner answers, and for a write to which it has had no room.
+    too_full_for: BTreeSet<PartitionId>,
     in_place: BTreeMap<PartitionId, InPlace>,
     parked: BTreeMap<PartitionId, Vec<Parked>>,
     bringing: BTreeMap<PartitionId, Vec<Bringing>>,
@@ -145,6 +147,7 @@ impl Core {
             scales: Scales::default(),
             hedges: Hedges::default(),
             refused_to_stand_in: 0,
+            too_full_for: BTreeSet::new(),
             in_place: BTreeMap::new(),
             parked: BTreeMap::new(),
             bringing: BTreeMap::new(),
@@ -190,6 +193,9 @@ impl Core {
             for partition in self.partitions.iter_mut().flatten() {
                 (partition.cell_bytes, partition.state_bytes) = limits;
             }
+        }
+        if settings.stand_in_bytes > self.settings.stand_in_bytes {
+            self.too_full_for.clear();
         }
         self.settings = settings;
     }
@@ -365,6 +371,10 @@ impl Core {
             {
                 slot.was_away = true;
             }
+        }
+        self.too_full_for.retain(|partition| view.coordinator(*partition).is_none());
+        if let Some(before) = before {
+            self.await_old_ways(step, &before, &view);
         }
         self.settle_pending(step);
         self.dispatch_parked(step);

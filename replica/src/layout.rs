@@ -295,6 +295,11 @@ impl View {
         self.replicas(partition).serving.iter().copied().find(|node| self.alive.contains(node))
     }
 
+    /// Where reads and writes go: to the first owner that answers, or else to the first node that stands in.
+    pub(crate) fn asked_first(&self, partition: PartitionId) -> Option<NodeId> {
+        self.coordinator(partition).or_else(|| self.stand_ins(partition).first().copied())
+    }
+
     /// Who stands in for the owners that do not answer: as many others that do. First those that are being filled, as
     /// they get every write in any case, then the rest by their rank for the partition.
     #[must_use]

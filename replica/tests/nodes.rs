@@ -36,3 +36,5 @@ mod sweeps;
 mod unshown;
 #[path = "nodes/verification.rs"]
 mod verification;
+#[path = "nodes/ways.rs"]
+mod ways;

@@ -30,7 +30,7 @@ const BATCH_BYTES: usize = 32 * 1024 * 1024;
 /// the disk busy; with more, every read would have to look through as many layers.
 const PIECES_UNDER_WAY: usize = 2;
 
-/// How often a batch is written at most where nobody waits for the disk: what comes meanwhile goes together.
+/// How often a batch is written at most where no answer waits for the disk: what comes meanwhile goes together.
 const PACE: Duration = Duration::from_millis(2);
 /// The same after a batch of many small records. Records go into an engine in their order, and the closer they stand to
 /// each other the less of it is read from memory: ten times as many at once cost each little more than half.
@@ -532,6 +532,11 @@ mod tests {
         }
     }
 
+    fn writer(records: Arc<dyn Engine>, durability: Durability) -> Writer {
+        let (on_progress, unsynced) = (Box::new(|_, _| {}), BTreeMap::new());
+        Writer { records, durability, on_progress, unsynced, has_unsynced_records: false, syncs: Arc::default() }
+    }
+
     /// The story: an engine that keeps marks of removed records walked over those of all later partitions to find out
     /// that a partition had no more; after 20,000 removals every scan of the empty database took seconds, and so did a
     /// start.
@@ -557,14 +562,7 @@ mod tests {
     fn a_record_of_the_node_itself_is_synced_though_no_client_writes() {
         let watched = Arc::new(Watched::default());
         let (jobs, queue) = channel();
-        let mut writer = Writer {
-            records: Arc::clone(&watched) as Arc<dyn Engine>,
-            durability: Durability::Interval,
-            on_progress: Box::new(|_, _| {}),
-            unsynced: BTreeMap::new(),
-            has_unsynced_records: false,
-            syncs: Arc::default(),
-        };
+        let mut writer = writer(Arc::clone(&watched) as Arc<dyn Engine>, Durability::Interval);
         drop(jobs);
         writer.write(Job::Record { key: b"Nmembers".to_vec(), value: b"a, b".to_vec(), done: None }, &queue);
         writer.sync();
@@ -573,16 +571,19 @@ mod tests {
     }
 
     #[test]
+    fn only_many_small_records_have_the_next_batch_wait_longer() {
+        let mut writer = writer(Arc::new(Watched::default()), Durability::Interval);
+        let mut pace_after = |records: usize, size_bytes: usize| {
+            let edits = Arc::new((0..records).map(|key| (key.to_be_bytes().to_vec(), None)).collect());
+            writer.write(Job::Batch { worker: 0, seq: BatchSeq(1), edits, size_bytes }, &channel().1)
+        };
+        assert_eq!([pace_after(2, 100), pace_after(100, 10_000), pace_after(100, 10_000_000)], [PACE, BUSY_PACE, PACE]);
+    }
+
+    #[test]
     fn of_pieces_that_are_written_together_the_last_edit_of_a_record_counts() {
         let records = crate::engine::open(crate::engine::EngineKind::Memory, "".as_ref()).unwrap();
-        let writer = Writer {
-            records: Arc::clone(&records),
-            durability: Durability::None,
-            on_progress: Box::new(|_, _| {}),
-            unsynced: BTreeMap::new(),
-            has_unsynced_records: false,
-            syncs: Arc::default(),
-        };
+        let writer = writer(Arc::clone(&records), Durability::None);
         let (old, new) = (Some(b"old".to_vec()), Some(b"new".to_vec()));
         let piece = |edits: &[&Option<Vec<u8>>]| {
             Arc::new((0..).zip(edits).map(|(key, edit)| (vec![key], (*edit).clone())).collect())

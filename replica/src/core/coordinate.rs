@@ -131,7 +131,7 @@ impl Core {
         let Some(view) = self.view.clone() else {
             return step.out.push(origin.fail(Failure::NotAnOwner));
         };
-        let Some(request) = self.keep_behind_reads(step, id, request) else { return };
+        let Some(request) = self.keep_behind_reads(step, origin, request) else { return };
         let partition = request.partition;
         if matches!(request.operation, Operation::Entropy) {
             return step.out.push(origin.answer(Answer::Entropy(self.entropy(partition))));
@@ -139,7 +139,7 @@ impl Core {
         let serves = view.replicas(partition).serving.contains(&self.me.node);
         // Reads go where writes go, so that a client's pipelined commands on one key take effect in their order.
         let follows_writes = matches!(request.operation, Operation::Write(_) | Operation::Read(_));
-        let coordinator = if follows_writes { self.asked_first(partition) } else { view.coordinator(partition) };
+        let coordinator = if follows_writes { view.asked_first(partition) } else { view.coordinator(partition) };
         let instead = coordinator.filter(|to| *to == self.me.node).and_then(|_| self.coordinates_instead(&request));
         match instead.or(coordinator) {
             Some(to) if self.reads_in_place_of(to, &request) => self.read_in_place(step, origin, request),
@@ -177,12 +177,6 @@ impl Core {
         }
     }
 
-    /// Where reads and writes go: to the first owner that answers, or else to the first node that stands in.
-    fn asked_first(&self, partition: PartitionId) -> Option<NodeId> {
-        let view = self.view.as_ref()?;
-        view.coordinator(partition).or_else(|| view.stand_ins(partition).first().copied())
-    }
-
     pub(super) fn can_be_read(&self, partition: PartitionId) -> bool {
         !self.returning.contains(&partition)
             && self.partitions[usize::from(partition.number())]
@@ -191,7 +185,8 @@ impl Core {
     }
 
     /// Who coordinates in this node's place, as long as it does not know what is there: the next owner that answers. (The
-    /// last does all the same.) Reads of one that was away go along, to stay behind the writes.
+    /// last does all the same.) Reads of one that was away go along, to stay behind the writes. Of one that has had no
+    /// room to stand in, the next that does: also for what would fit, which must not pass what did not.
     fn coordinates_instead(&self, request: &Request) -> Option<NodeId> {
         let slot = self.partitions[usize::from(request.partition.number())].as_ref();
         let was_away = slot.is_some_and(|slot| slot.was_away);
@@ -200,10 +195,14 @@ impl Core {
             Operation::Read(_) => !was_away,
             _ => true,
         };
-        if knows || self.timeout_ms(request) == 0 {
-            return None;
+        match request.operation {
+            _ if self.timeout_ms(request) == 0 => None,
+            Operation::Write(_) | Operation::Read(_) if self.too_full_for.contains(&request.partition) => {
+                self.next_stand_in(request.partition)
+            }
+            _ if knows => None,
+            _ => self.next_owner(request.partition, self.me.node),
         }
-        self.next_owner(request.partition, self.me.node)
     }
 
     /// The owner behind that one in the preference list that answers, this node not among them. It may be the one that
@@ -282,16 +281,22 @@ impl Core {
         let origin = Origin::Node(from, ticket, request.partition);
         let partition = request.partition;
         let follows_writes = matches!(request.operation, Operation::Write(_) | Operation::Read(_));
+        // What it passes on, it keeps in order as it does for its own clients.
+        let is_between = self.part_of(self.me.node, partition) == Part::StandIn;
+        let request = if is_between { self.keep_behind_reads(step, origin, request) } else { Some(request) };
+        let Some(request) = request else { return };
         let coordinates = self.view.as_ref().is_some_and(|view| {
             view.replicas(partition).serving.contains(&self.me.node)
                 || (follows_writes
                     && view.coordinator(partition).is_none()
                     && view.stand_ins(partition).contains(&self.me.node))
         });
-        let behind_this = || self.asked_first(partition).filter(|to| *to != from && *to != self.me.node);
+        let behind_this = || self.view.as_ref()?.asked_first(partition).filter(|to| ![from, self.me.node].contains(to));
         let relays = follows_writes && !coordinates && self.timeout_ms(&request) > 0;
         if let Some(to) = self.coordinates_instead(&request).or_else(|| relays.then(behind_this)?) {
-            self.pass_on(step, origin, to, request);
+            // Two that see the owners in another order do not pass it to and fro for long.
+            let timeout_ms = u32::try_from(self.timeout_ms(&request) * 3 / 4).ok();
+            self.forward(step, origin, to, Request { timeout_ms, ..request });
         // What looks at a whole partition is not answered by one that has only a part of it.
         } else if coordinates && (follows_writes || self.can_be_read(partition)) {
             self.coordinate(step, origin, request, share.map(|share| (from, share)));
@@ -425,28 +430,23 @@ impl Core {
         };
         let next = match failure {
             Failure::Store(_) => self.next_owner(partition, self.me.node).or_else(before),
-            Failure::StandInFull { .. } => self.next_stand_in(partition).filter(|_| self.timeout_ms(&request) > 0),
+            Failure::StandInFull { .. } => {
+                self.too_full_for.insert(partition);
+                self.coordinates_instead(&request)
+            }
             _ => None,
         };
         let Some(next) = next else { return step.out.push(origin.fail(failure)) };
         if matches!(failure, Failure::Store(_)) {
             // What is damaged is found, and healed.
             self.scrub_now();
-            self.forward(step, origin, next, request);
-        } else {
-            self.pass_on(step, origin, next, request);
         }
+        self.forward(step, origin, next, request);
     }
 
     /// The node that stands in behind this one.
     fn next_stand_in(&self, partition: PartitionId) -> Option<NodeId> {
         self.view.as_ref()?.stand_ins(partition).into_iter().skip_while(|node| *node != self.me.node).nth(1)
-    }
-
-    /// Forwards with less time: nodes with other pictures do not pass it to and fro for long.
-    fn pass_on(&mut self, step: &mut Step<'_>, origin: Origin, to: NodeId, mut request: Request) {
-        request.timeout_ms = u32::try_from(self.timeout_ms(&request) * 3 / 4).ok();
-        self.forward(step, origin, to, request);
     }
 
     /// What this node and the other replicas lack of each other.
@@ -629,7 +629,6 @@ impl Core {
     pub(super) fn settle_pending(&mut self, step: &mut Step<'_>) {
         self.go_on_under_this_placement(step);
         self.await_last_words(step);
-        self.await_writes_on_old_ways(step);
         for ticket in self.pending.keys().copied().collect::<Vec<_>>() {
             self.ask_the_rest(step, ticket);
             self.settle_one(step, ticket);

@@ -160,25 +160,25 @@ impl Partition {
 
     /// Removes these events, or the first of them; says which.
     fn prune_log(&mut self, txn: &mut Txn<'_>, events: &Context) -> Result<Context, StoreError> {
-        let mut pruned = self.prune_latest(txn, events);
-        pruned.union(&self.prune_earlier(txn, &events.minus(&pruned))?);
+        let latest: Context = self.log.latest.iter().map(|(dot, _)| *dot).filter(|dot| events.contains(dot)).collect();
+        // First what may fail.
+        let mut pruned = self.prune_earlier(txn, &events.minus(&latest))?;
+        self.prune_latest(txn, &latest);
+        pruned.union(&latest);
         Ok(pruned)
     }
 
     /// While all owners answer these are all, and nothing is read.
-    fn prune_latest(&mut self, txn: &mut Txn<'_>, events: &Context) -> Context {
-        let mut pruned = Context::new();
+    fn prune_latest(&mut self, txn: &mut Txn<'_>, events: &Context) {
         for (dot, place_bytes) in std::mem::take(&mut self.log.latest) {
             if events.contains(&dot) {
                 let path = DotTable::Log.record(self.id, &dot);
                 self.log.bytes = self.log.bytes.saturating_sub(self.log.counted_bytes(&path, place_bytes));
                 txn.remove(path);
-                pruned.insert(dot);
             } else {
                 self.log.latest.push_back((dot, place_bytes));
             }
         }
-        pruned
     }
 
     fn prune_earlier(&mut self, txn: &mut Txn<'_>, events: &Context) -> Result<Context, StoreError> {

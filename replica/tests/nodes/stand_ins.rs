@@ -304,6 +304,22 @@ fn where_the_first_that_stands_in_is_full_the_next_one_does() {
     assert_eq!(*answer(&nodes.ask(4, set("e"))), Answer::Failed(Failure::StandInFull { limit_bytes: 1_500 }));
 }
 
+/// The story: a removal had room where the value before it had none, and the value stayed.
+#[test]
+fn what_would_fit_follows_what_did_not() {
+    let mut nodes = Nodes::new(5, Settings { stand_in_bytes: 1_500, ..Settings::default() });
+    let set = |key: &str, bytes: usize| request(key, Operation::Write(Write::Set(vec![b'v'; bytes])));
+    nodes.up(&[4]);
+    nodes.ask(4, set("other", 1_000));
+    nodes.up(&[3, 4]);
+    for write in [set("k", 1), set("k", 600), request("k", Operation::Write(Write::RemoveKey))] {
+        assert!(matches!(answer(&nodes.ask(4, write)), Answer::Written(_)));
+    }
+    nodes.up(&ALL);
+    nodes.pass_time(40);
+    assert_eq!(shown(&nodes, 0, "k"), None);
+}
+
 /// An increment that a stand-in adds to a run which a removal has seen must not bring back what was removed, however
 /// long ago the owners have settled the removal among themselves.
 #[test]
@@ -453,20 +469,6 @@ fn who_is_asked_to_stand_in_and_hears_an_owner_is_the_way_to_it() {
     let answers = nodes.ask(3, request("cart", read_value()));
     let Answer::Found(found) = answer(&answers) else { panic!("{answers:?}") };
     assert!(found.cell(&CellId::value()).is_some());
-}
-
-/// Else the second of two pipelined writes would be there first, and be replaced by the first.
-#[test]
-fn no_write_overtakes_one_that_is_on_the_longer_way() {
-    let mut nodes = five();
-    let set = |value: &str| request("cart", Operation::Write(Write::Set(value.into())));
-    nodes.sees(3, &[3, 4]);
-    let first = nodes.handle(3, Event::Client(RequestId(98), set("first")));
-    nodes.sees(3, &ALL);
-    nodes.ask(3, set("second"));
-    let answers = nodes.answers_of(|nodes| nodes.deliver(3, first));
-    assert!(matches!(answers[..], [(_, Answer::Written(_)), (_, Answer::Written(_))]), "{answers:?}");
-    assert_eq!(shown(&nodes, 0, "cart").as_deref(), Some("second"));
 }
 
 #[test]

@@ -8,14 +8,15 @@
 //! A node that is asked to end still answers what it was passed on before it said so. Where a write is among that which may
 //! not go to a second node, everything else that was passed on for its partition waits for those answers as well, and what
 //! comes behind waits here: who coordinates now may not know of the write yet. A node that was killed says nothing, and
-//! after [`LAST_WORDS_MS`] all goes on without it. In the same way nothing takes a new way to a partition before the
-//! writes that took the old one are answered.
+//! after [`LAST_WORDS_MS`] all goes on without it. Likewise, when a new picture leads another way to a partition, nothing takes
+//! it before the reads and writes on the old one are answered.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::core::coordinate::{Awaited, Parked, Pending, in_time_left};
-use crate::core::{Core, LAST_WORDS_MS, Origin, RequestId, Step};
+use crate::core::{Core, LAST_WORDS_MS, Origin, Step};
 use crate::id::{NodeId, PartitionId};
+use crate::layout::View;
 use crate::message::Ticket;
 use crate::operation::{Operation, Request};
 use crate::quorum::Part;
@@ -92,7 +93,7 @@ impl Core {
     }
 
     /// Has what was passed on to nodes that have left the picture wait for their last words, where a write of a client is
-    /// among it that may not be repeated.
+    /// among it that may not be repeated, or where something waits behind it already.
     pub(super) fn await_last_words(&mut self, step: &Step<'_>) {
         let Some(view) = &self.view else { return };
         let has_gone = |to: &NodeId| !view.alive.contains(to);
@@ -101,7 +102,9 @@ impl Core {
             is_clients
                 && matches!(&pending.what, Awaited::Forwarded { to, read: None, write: None, .. } if has_gone(to))
         });
-        let partitions: BTreeSet<PartitionId> = writes.map(|pending| pending.partition).collect();
+        let awaited = self.in_place.iter().filter(|(_, in_place)| !in_place.last_words.is_empty());
+        let partitions: BTreeSet<PartitionId> =
+            writes.map(|pending| pending.partition).chain(awaited.map(|(partition, _)| *partition)).collect();
         let until_ms = step.now.mono_ms + LAST_WORDS_MS;
         for (ticket, pending) in self.pending.iter_mut().filter(|(_, pending)| partitions.contains(&pending.partition))
         {
@@ -114,13 +117,13 @@ impl Core {
         }
     }
 
-    /// Has what comes next wait for the last write that was passed on, where that went to another node than it would now.
-    pub(super) fn await_writes_on_old_ways(&mut self, step: &Step<'_>) {
-        let Some(view) = &self.view else { return };
+    /// Has what comes next wait for the reads and writes that were passed on to another node than they would be now.
+    pub(in crate::core) fn await_old_ways(&mut self, step: &Step<'_>, before: &View, view: &View) {
         for (ticket, Pending { partition, what, .. }) in &self.pending {
-            let is_last = self.last_write_passed_on[usize::from(partition.number())] == *ticket;
-            let is_old_way = |to: &NodeId| view.alive.contains(to) && self.asked_first(*partition) != Some(*to);
-            if is_last && matches!(what, Awaited::Forwarded { to, .. } if is_old_way(to)) {
+            let Awaited::Forwarded { to, read, .. } = what else { continue };
+            let first = view.asked_first(*partition);
+            let is_old_way = first != before.asked_first(*partition) && first != Some(*to) && view.alive.contains(to);
+            if is_old_way && read.as_ref().is_none_or(|read| matches!(read.operation, Operation::Read(_))) {
                 self.in_place.entry(*partition).or_default().last_words.push((*ticket, step.now.mono_ms));
             }
         }
@@ -135,7 +138,7 @@ impl Core {
 
     /// Keeps a request that must not be seen by the reads before it, or is itself behind such a one; gives it back if it
     /// is neither.
-    pub(super) fn keep_behind_reads(&mut self, step: &Step<'_>, id: RequestId, request: Request) -> Option<Request> {
+    pub(super) fn keep_behind_reads(&mut self, step: &Step<'_>, origin: Origin, request: Request) -> Option<Request> {
         let deadline_ms = step.now.mono_ms.saturating_add(self.timeout_ms(&request));
         let Some(in_place) = self.in_place.get_mut(&request.partition) else { return Some(request) };
         let waits = match request.operation {
@@ -146,7 +149,7 @@ impl Core {
         if !waits {
             return Some(request);
         }
-        in_place.behind.push(Parked { origin: Origin::Client(id), request, deadline_ms });
+        in_place.behind.push(Parked { origin, request, deadline_ms });
         None
     }
 
