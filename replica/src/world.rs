@@ -266,6 +266,8 @@ struct Node {
     waiting: VecDeque<What>,
     /// Its clients' removals of everything that are not answered yet.
     clears: BTreeSet<RequestId>,
+    /// Until when one that another node has passed on may wait here.
+    passed_clear_until_ms: u64,
     /// What others have answered to its reads.
     told: Context,
     busy_until_ms: u64,
@@ -418,6 +420,7 @@ impl<'c> World<'c> {
             troubles: Troubles::default(),
             waiting: VecDeque::new(),
             clears: BTreeSet::new(),
+            passed_clear_until_ms: 0,
             told: Context::new(),
             busy_until_ms: 0,
         });

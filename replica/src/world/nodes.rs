@@ -156,7 +156,7 @@ impl World<'_> {
     }
 
     /// What has reached a node that may be about to remove everything: because it is asked to, or was, and has waited for
-    /// reads since. Then what others have said in answer to those counts as well.
+    /// other requests since. Then what others have said in answer to those counts as well.
     pub(super) fn known_to_one_that_clears(&mut self, n: usize, event: &Event) -> Context {
         let clears = |request: &Request| matches!(request.operation, Operation::Write(crate::Write::Clear));
         let asked = match event {
@@ -164,7 +164,11 @@ impl World<'_> {
                 self.nodes[n].clears.insert(*id);
                 true
             }
-            Event::Peer(_, Message::Forward(_, request) | Message::ForwardWrite(_, request)) => clears(request),
+            Event::Peer(_, Message::Forward(_, request) | Message::ForwardWrite(_, request)) if clears(request) => {
+                let until_ms = &mut self.nodes[n].passed_clear_until_ms;
+                *until_ms = (self.now_ms + request.timeout_ms.map_or(0, u64::from)).max(*until_ms);
+                true
+            }
             Event::Peer(_, Message::FetchedState(_, _, state, _)) => {
                 let live = state.cells.iter().flat_map(|(_, cell)| cell.live.dots().copied());
                 self.nodes[n].told.extend(live);
@@ -172,7 +176,7 @@ impl World<'_> {
             }
             _ => false,
         };
-        if !asked && self.nodes[n].clears.is_empty() {
+        if !asked && self.nodes[n].clears.is_empty() && self.now_ms > self.nodes[n].passed_clear_until_ms {
             return Context::new();
         }
         let mut known = self.known(n);
