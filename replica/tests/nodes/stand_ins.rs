@@ -304,6 +304,27 @@ fn where_the_first_that_stands_in_is_full_the_next_one_does() {
     assert_eq!(*answer(&nodes.ask(4, set("e"))), Answer::Failed(Failure::StandInFull { limit_bytes: 1_500 }));
 }
 
+#[test]
+fn one_that_was_full_stands_in_again_once_it_has_handed_over_or_may_keep_more() {
+    let set = |key: &str| request(key, Operation::Write(Write::Set(vec![b'v'; 1_000])));
+    let hands_over = |nodes: &mut Nodes| {
+        nodes.up(&ALL);
+        nodes.pass_time(40);
+        nodes.up(&[3, 4]);
+    };
+    let may_keep_more = |nodes: &mut Nodes| nodes.set(4, Settings::default());
+    for makes_room in [hands_over, may_keep_more] {
+        let mut nodes = Nodes::new(5, Settings { stand_in_bytes: 1_500, ..Settings::default() });
+        nodes.up(&[3, 4]);
+        nodes.ask(4, set("a"));
+        assert!(matches!(answer(&nodes.ask(4, set("b"))), Answer::Failed(Failure::StandInFull { .. })));
+        makes_room(&mut nodes);
+        let answers = nodes.ask(4, set("b"));
+        let Answer::Written(written) = answer(&answers) else { panic!("{answers:?}") };
+        assert!(written.own.context.dots().all(|dot| dot.actor.node == nodes.id(4)), "{written:?}");
+    }
+}
+
 /// The story: a removal had room where the value before it had none, and the value stayed.
 #[test]
 fn what_would_fit_follows_what_did_not() {

@@ -99,6 +99,11 @@ impl Nodes {
         up.iter().for_each(|at| self.sees(*at, up));
     }
 
+    /// One node goes by other settings.
+    pub(crate) fn set(&mut self, at: usize, settings: Settings) {
+        self.nodes[at].core.set(settings);
+    }
+
     /// One node takes only these for up.
     pub(crate) fn sees(&mut self, at: usize, up: &[usize]) {
         let (all, alive) = (self.ids(&(0..self.nodes.len()).collect::<Vec<_>>()), self.ids(up));
