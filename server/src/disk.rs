@@ -33,7 +33,7 @@ const PIECES_UNDER_WAY: usize = 2;
 /// How often a batch is written at most where no answer waits for the disk: what comes meanwhile goes together.
 const PACE: Duration = Duration::from_millis(2);
 /// The same after a batch of many small records. Records go into an engine in their order, and the closer they stand to
-/// each other the less of it is read from memory: ten times as many at once cost each little more than half.
+/// each other the less of it is read from memory: ten times as many at once cost each a third less.
 const BUSY_PACE: Duration = Duration::from_millis(20);
 /// So many are many,
 const BUSY_RECORDS: usize = 64;
