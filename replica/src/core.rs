@@ -29,7 +29,8 @@ pub use coordinate::{HedgeCount, Scales};
 use endings::Endings;
 use formers::Formers;
 pub use interface::{
-    Action, Contents, Durability, Event, LAST_WORDS_MS, MergeReport, Now, RequestId, Settings, Standing, TICK_MS,
+    Action, Contents, Durability, Event, LAST_WORDS_MS, MergeReport, Now, Repeats, RequestId, Settings, Standing,
+    TICK_MS,
 };
 use on_the_way::OnTheWay;
 use streams::Streams;
@@ -219,6 +220,7 @@ impl Core {
             Event::Tick => self.on_tick(&mut step),
             Event::Due => {}
             Event::View(view) => self.on_view(&mut step, view),
+            Event::Ended(node) => self.on_ended(&mut step, node),
             Event::Scrub => self.scrub_now(),
             Event::Reincarnate(incarnation) => {
                 self.me.incarnation = incarnation;

@@ -69,7 +69,7 @@ pub use capabilities::Capabilities;
 pub use cluster::{BEAT_MS, Cluster, ClusterAction, Gossip, SILENCE_MS};
 pub use context::{Context, MAX_RUN_EVENTS};
 pub use core::{
-    Action, Contents, Core, Durability, Event, HedgeCount, LAST_WORDS_MS, MergeReport, Now, RequestId, Scales,
+    Action, Contents, Core, Durability, Event, HedgeCount, LAST_WORDS_MS, MergeReport, Now, Repeats, RequestId, Scales,
     Settings, Standing, TICK_MS,
 };
 pub use decisions::{

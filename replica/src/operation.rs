@@ -151,6 +151,18 @@ impl Write {
         use Write::{Add, Put, Remove, RemoveKey, RemoveObserved, Set};
         matches!(self, Set(_) | Put(..) | Add(_) | Remove(..) | RemoveObserved(..) | RemoveKey)
     }
+
+    /// How long its values and the names of its members and fields are, together.
+    pub(crate) fn size_bytes(&self) -> usize {
+        match self {
+            Self::Set(bytes) | Self::Call(ByteString(bytes)) => bytes.len(),
+            Self::Put(_, cells) => cells.iter().map(|(name, value)| name.0.len() + value.0.len()).sum(),
+            Self::PutObserved(_, all, _) | Self::PutIfCurrent(_, all, _) | Self::Add(all) | Self::Remove(_, all) => {
+                all.iter().map(|one| one.0.len()).sum()
+            }
+            Self::Increment(..) | Self::IncrementBy(..) | Self::RemoveObserved(..) | Self::RemoveKey | Self::Clear => 0,
+        }
+    }
 }
 
 /// Bytes that travel as bytes.

@@ -28,7 +28,7 @@ const QUORUM: RangeInclusive<u64> = 0..=9;
 const STRICT: RangeInclusive<u64> = 0..=1;
 const CROSS_SLOT: RangeInclusive<u64> = 0..=1;
 const CONDITIONAL: RangeInclusive<u64> = 0..=1;
-const RETRY: RangeInclusive<u64> = 0..=1;
+const RETRY: RangeInclusive<u64> = 0..=2;
 const ANNOUNCE: RangeInclusive<u64> = 0..=1;
 const STAND_IN_BYTES: RangeInclusive<u64> = 0..=1 << 40;
 const LOG_BYTES: RangeInclusive<u64> = 1 << 20..=1 << 40;
@@ -164,9 +164,9 @@ pub struct ServeOptions {
     /// without them; 0: its coordinator decides.
     #[arg(long, default_value_t = 0, value_name = "0|1", value_parser = clap::value_parser!(u64).range(CONDITIONAL))]
     pub conditional_quorum: u64,
-    /// 1: a plain write that was passed on to a node which is gone since is passed on to the next; 0: it fails, as that
-    /// node may have written it.
-    #[arg(long, default_value_t = 0, value_name = "0|1", value_parser = clap::value_parser!(u64).range(RETRY))]
+    /// A plain write that was passed on to a node which is gone since goes to the next owner; 1: if that node's process has
+    /// ended, 2: also if it is silent or cut off, and may come back with it, 0: never.
+    #[arg(long, default_value_t = 1, value_name = "0|1|2", value_parser = clap::value_parser!(u64).range(RETRY))]
     pub retry_writes: u64,
     /// 0: a transaction whose keys are in several slots is refused; 1: it is a batch for each partition.
     #[arg(long, default_value_t = 1, value_name = "0|1", value_parser = clap::value_parser!(u64).range(CROSS_SLOT))]

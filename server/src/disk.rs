@@ -192,6 +192,21 @@ fn is_cached(key: &[u8]) -> bool {
     matches!(key.first(), Some(b'K' | b'C'))
 }
 
+/// What a worker has written, on its way to the disk.
+#[must_use = "the pieces of a worker are submitted, all and in their order"]
+pub struct Piece {
+    job: Job,
+    to: Sender<Job>,
+}
+
+impl Piece {
+    /// Hands it to the thread that writes.
+    pub fn submit(self) {
+        // The writer ends only with the process.
+        let _ = self.to.send(self.job);
+    }
+}
+
 /// The records as one worker sees them: what it has written and what the database has.
 pub struct DiskView {
     worker: usize,
@@ -205,7 +220,7 @@ pub struct DiskView {
 }
 
 impl DiskView {
-    /// Takes a batch: visible at once, sent with [`DiskView::submit`].
+    /// Takes a batch: visible at once, and part of the [next piece](DiskView::next_piece).
     pub fn stage(&mut self, batch: Batch) {
         self.staged_seq = batch.seq;
         let cache = self.cache.get_mut();
@@ -239,23 +254,23 @@ impl DiskView {
         self.staged_bytes + self.layers.iter().map(|(.., bytes)| bytes).sum::<usize>()
     }
 
-    /// Hands everything staged to the disk, unless enough is on its way: then it follows when that is written. A second
+    /// Everything staged, for the disk, unless enough is on its way: then it follows when that is written. A second
     /// piece goes once it is as large as the first: many little ones would each cost a sync.
-    pub fn submit(&mut self) {
+    pub fn next_piece(&mut self) -> Option<Piece> {
         let is_as_large = |(.., bytes): &(BatchSeq, Arc<Edits>, usize)| self.staged_bytes >= *bytes;
-        if self.layers.len() < PIECES_UNDER_WAY && self.layers.iter().all(is_as_large) {
-            self.submit_all();
-        }
+        let is_due = self.layers.len() < PIECES_UNDER_WAY && self.layers.iter().all(is_as_large);
+        if is_due { self.rest() } else { None }
     }
 
     /// The same, however much is on its way.
-    pub fn submit_all(&mut self) {
-        if !self.staged.is_empty() {
-            let (seq, edits) = (self.staged_seq, Arc::new(std::mem::take(&mut self.staged)));
-            let size_bytes = std::mem::take(&mut self.staged_bytes);
-            self.layers.push_back((seq, Arc::clone(&edits), size_bytes));
-            self.disk.send(Job::Batch { worker: self.worker, seq, edits, size_bytes });
+    pub fn rest(&mut self) -> Option<Piece> {
+        if self.staged.is_empty() {
+            return None;
         }
+        let (seq, edits) = (self.staged_seq, Arc::new(std::mem::take(&mut self.staged)));
+        let size_bytes = std::mem::take(&mut self.staged_bytes);
+        self.layers.push_back((seq, Arc::clone(&edits), size_bytes));
+        Some(Piece { job: Job::Batch { worker: self.worker, seq, edits, size_bytes }, to: self.disk.jobs.clone() })
     }
 
     /// Batches up to this one are in the database now.

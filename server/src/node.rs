@@ -12,7 +12,8 @@ use std::sync::{Arc, Mutex, PoisonError, RwLock};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use replica::{
-    Cluster, ClusterAction, Decisions, Gossip, Incarnation, MergeReport, NodeId, PartitionId, Procedures, Scales, View,
+    Cluster, ClusterAction, Decisions, Event, Gossip, Incarnation, MergeReport, NodeId, PartitionId, Procedures,
+    Scales, View,
 };
 use tokio::runtime::Runtime;
 use tokio::sync::mpsc::UnboundedSender;
@@ -201,6 +202,11 @@ impl Node {
         }
     }
 
+    /// Tells the replica cores of all workers.
+    pub(crate) fn tell_all(&self, event: &Event) {
+        (0..self.workers()).for_each(|worker| self.tell(worker, ToWorker::Event(event.clone())));
+    }
+
     /// Too much waits for a worker's disk, or does not any more.
     pub(crate) fn set_busy(&self, worker: usize, is_busy: bool) {
         if let Some(busy) = self.busy.get(worker) {
@@ -318,9 +324,7 @@ impl Node {
         }
         self.tell_who_answers(&before, &view);
         self.tracking.own_others(self.id, &before, &view);
-        for worker in 0..self.workers() {
-            self.tell(worker, ToWorker::Event(replica::Event::View(Arc::clone(&view))));
-        }
+        self.tell_all(&Event::View(view));
     }
 
     fn tell_who_answers(&self, before: &View, now: &View) {

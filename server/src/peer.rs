@@ -1,6 +1,7 @@
 //! Links between nodes: each node dials every other and sends on those connections; what it hears comes in on the ones
 //! the others dialled.
 
+mod afterwards;
 mod counters;
 mod credit;
 mod dial;
@@ -28,6 +29,7 @@ use tokio::time::{Instant, sleep};
 
 use crate::fault::Faults;
 use crate::node::Node;
+use afterwards::Afterwards;
 pub use counters::Counters;
 pub use credit::Owed;
 pub(crate) use dial::{find, keep_links, look_for_successor};
@@ -104,6 +106,7 @@ pub struct Peers {
     /// What was refused and dropped.
     pub counters: Counters,
     links: RwLock<BTreeMap<NodeId, Link>>,
+    afterwards: Afterwards,
     callers: Mutex<Callers>,
     wanted: UnboundedSender<(NodeId, SocketAddr)>,
     faults: RwLock<Faults>,
@@ -145,6 +148,7 @@ impl Peers {
             me,
             counters: Counters::default(),
             links: RwLock::default(),
+            afterwards: Afterwards::default(),
             callers: Mutex::new(Callers::new(me)),
             wanted,
             faults: RwLock::default(),
@@ -273,6 +277,11 @@ impl Peers {
             return;
         }
         self.enqueue(to, frame, Duration::from_millis(faults.delay_ms.into()));
+    }
+
+    /// Does something once what was sent so far has left the process, as far as the other ends take it.
+    pub(crate) fn after_sending(&self, work: impl FnOnce() + Send + 'static) {
+        self.afterwards.push(work);
     }
 
     /// Sends a frame whatever faults are in force.

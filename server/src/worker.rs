@@ -1,7 +1,7 @@
 //! A worker: one thread, one replica core with its share of the partitions, and the connections it was given.
 //!
 //! Shared-nothing: a request for a partition of another worker travels to it as a message, and its answer back.
-//! What a turn writes goes to the disk thread in one piece when the turn is over.
+//! What a turn writes goes to the disk thread in one piece when the turn is over, behind what it tells other nodes.
 
 use std::cell::RefCell;
 use std::collections::{HashMap, VecDeque};
@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 
 use replica::{
     Action, Actor, Answer, Core, Event, Failure, Incarnation, Message, NodeId, Now, Operation, PARTITIONS, PartitionId,
-    Request, RequestId, Settings, TICK_MS,
+    Repeats, Request, RequestId, Settings, TICK_MS,
 };
 use tokio::net::TcpStream;
 use tokio::sync::mpsc::UnboundedReceiver;
@@ -21,7 +21,7 @@ use tokio_rustls::TlsAcceptor;
 use crate::clients::Seat;
 use crate::connection;
 use crate::crowd::{Crowd, HELD_BYTES};
-use crate::disk::{DiskView, Durability, Progress};
+use crate::disk::{DiskView, Durability, Piece, Progress};
 use crate::error::Error;
 use crate::gather::Gather;
 use crate::node::{self, Node};
@@ -353,7 +353,12 @@ fn settings(node: &Node) -> Settings {
     };
     let stand_in_bytes = node.config.stand_in_bytes.get() / node.workers() as u64;
     let log_bytes = node.config.log_max_bytes.get() / node.workers() as u64;
-    let (timeout_ms, repeats_writes) = (node.config.timeout_ms.get(), node.config.retry_writes.get() > 0);
+    let timeout_ms = node.config.timeout_ms.get();
+    let repeats_writes = match node.config.retry_writes.get() {
+        0 => Repeats::Never,
+        1 => Repeats::IfEnded,
+        _ => Repeats::IfGone,
+    };
     Settings { durability, timeout_ms, repeats_writes, stand_in_bytes, log_bytes, ..Settings::default() }
 }
 
@@ -423,7 +428,9 @@ impl WorkerRef {
         self.settle();
         {
             let worker = &mut *self.0.borrow_mut();
-            worker.disk.submit();
+            if let Some(piece) = worker.disk.next_piece() {
+                worker.node.peers.after_sending(move || piece.submit());
+            }
             let is_busy = worker.is_busy().is_some();
             worker.node.set_busy(worker.index, is_busy);
             if !is_busy {
@@ -470,9 +477,13 @@ impl WorkerRef {
                 }
             }
             ToWorker::HandOver(done) => {
-                self.0.borrow_mut().disk.submit_all();
-                // Whoever waited may have given up.
-                let _ = done.send(());
+                let worker = &mut *self.0.borrow_mut();
+                let rest = worker.disk.rest();
+                worker.node.peers.after_sending(move || {
+                    rest.into_iter().for_each(Piece::submit);
+                    // Whoever waited may have given up.
+                    let _ = done.send(());
+                });
             }
             ToWorker::Reincarnate(incarnation) => self.0.borrow_mut().handle(Event::Reincarnate(incarnation)),
         }

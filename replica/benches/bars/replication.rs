@@ -13,7 +13,7 @@ use replica::{
     Action, Actor, BatchSeq, Core, Event, Incarnation, Member, Members, MemoryStore, Message, NodeId, Now, Operation,
     PartitionId, PartitionSet, Quorum, Request, RequestId, Settings, Store, TICK_MS, View, Write,
 };
-use server::disk::{Disk, Durability, Progress};
+use server::disk::{Disk, Durability, Piece, Progress};
 use server::engine::{Edits, Engine, EngineError, EngineKind, KeyRange, Sync, VisitRecord};
 
 use crate::{node, print};
@@ -236,10 +236,10 @@ fn puts_per_s(records: Arc<dyn Engine>) -> f64 {
             free += take(&mut actions, &mut store);
             // A turn takes so many at most: one half is on its way to the disk while the other is worked on.
             if asked.is_multiple_of(32) {
-                store.submit();
+                store.next_piece().into_iter().for_each(Piece::submit);
             }
         }
-        store.submit();
+        store.next_piece().into_iter().for_each(Piece::submit);
         done += free;
         let mut wait = Some(Duration::from_millis(100));
         while let Ok(news) = wait.take().map_or_else(
@@ -255,7 +255,7 @@ fn puts_per_s(records: Arc<dyn Engine>) -> f64 {
                     (free, done) = (free + answered, done + answered);
                 }
             }
-            store.submit();
+            store.next_piece().into_iter().for_each(Piece::submit);
         }
     }
     done as f64 / began.elapsed().as_secs_f64()

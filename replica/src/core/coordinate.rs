@@ -4,6 +4,7 @@ mod explain;
 mod hedge;
 mod in_place;
 mod read;
+mod repeat;
 mod session;
 mod weight;
 mod write;
@@ -11,11 +12,11 @@ mod write;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use crate::core::{Action, Core, Durability, Origin, RequestId, Step, TICK_MS, Until};
+use crate::core::{Action, Core, Durability, Origin, Repeats, RequestId, Step, TICK_MS, Until};
 use crate::id::{NodeId, PartitionId};
 use crate::layout::View;
 use crate::message::{Message, Ticket};
-use crate::operation::{Answer, Failure, Operation, OwnerReport, PeerEntropy, Request, Tells, Write, Written};
+use crate::operation::{Answer, Failure, Operation, OwnerReport, PeerEntropy, Request, Tells, Written};
 use crate::partition::{Partition, Peer};
 use crate::quorum::{Holder, Medium, Need, Nodes, Part, QuorumKind, Receipt, Verdict};
 pub use hedge::HedgeCount;
@@ -62,6 +63,8 @@ enum Awaited {
         to: NodeId,
         read: Option<Box<Request>>,
         write: Option<Box<Request>>,
+        /// A write that may be only once that node's process is known to have ended.
+        if_ended: Option<Box<Request>>,
         /// When its answer is given up, if the node has left the picture and may still give one (`in_place`); whether or
         /// not it is back by then.
         last_words_ms: Option<u64>,
@@ -219,14 +222,11 @@ impl Core {
         request.timeout_ms = u32::try_from(timeout_ms).ok();
         let is_read = !matches!(request.operation, Operation::Write(_));
         let read = is_read.then(|| Box::new(request.clone()));
-        // A write goes to one coordinator, and is sent to a second one only if that was asked for.
-        let may_be_repeated = match &request.operation {
-            _ if !self.settings.repeats_writes || !matches!(origin, Origin::Client(_)) => false,
-            Operation::Write(Write::Call(call)) => self.procedures.may_be_repeated(&call.0),
-            Operation::Write(write) => write.may_be_repeated(),
-            _ => false,
+        let (write, if_ended) = match self.repeats(origin, &request) {
+            Repeats::Never => (None, None),
+            Repeats::IfEnded => (None, Some(Box::new(request.clone()))),
+            Repeats::IfGone => (Some(Box::new(request.clone())), None),
         };
-        let write = may_be_repeated.then(|| Box::new(request.clone()));
         let timeout_ms = timeout_ms.saturating_add(slack_ms(timeout_ms));
         let partition = request.partition;
         let counted = if is_read { None } else { self.need_counted_here(&request) };
@@ -240,7 +240,7 @@ impl Core {
         let own = self.own_digest(step, &request);
         // What comes back is about as large.
         let weight = own.map(|(_, bytes)| self.scales.weigh(bytes));
-        let what = Awaited::Forwarded { to, read, write, last_words_ms: None };
+        let what = Awaited::Forwarded { to, read, write, if_ended, last_words_ms: None };
         self.pending.insert(ticket, Pending { weight, ..task.pending(step, what) });
         let message = match own {
             Some((digest, _)) => Message::ForwardRead(ticket, request, digest),
@@ -545,18 +545,6 @@ impl Core {
         }
     }
 
-    /// Of a write that was passed on twice nobody can say that nothing was changed.
-    pub(super) fn doubt_repeated(&mut self, actions: &mut [Action]) {
-        for action in actions {
-            if let Action::Answer(id, answer) = action
-                && self.repeated.remove(id)
-                && let Answer::Failed(Failure::NoQuorum { may_take_effect, .. }) = answer
-            {
-                *may_take_effect = true;
-            }
-        }
-    }
-
     /// Answers a request if it can be, or cannot be any more.
     fn settle_one(&mut self, step: &mut Step<'_>, ticket: Ticket) {
         self.count_those_filled_since(ticket);
@@ -602,25 +590,6 @@ impl Core {
                 pending.receipt.note(Holder { node, part: Part::StandIn, medium });
             } else {
                 pending.being_filled.push((node, medium));
-            }
-        }
-    }
-
-    /// What was passed on in vain and may be asked of another, in what is left of its time. The rest is answered.
-    fn repeat_or_give_up(&mut self, step: &mut Step<'_>, pending: Pending) -> Option<Parked> {
-        let Pending { origin, deadline_ms, .. } = pending;
-        match pending.what {
-            Awaited::Forwarded { read: Some(request), .. } | Awaited::Forwarded { write: Some(request), .. } => {
-                let request = in_time_left(step, *request, deadline_ms);
-                if let (Origin::Client(id), Operation::Write(_)) = (origin, &request.operation) {
-                    self.repeated.insert(id);
-                }
-                let deadline_ms = step.now.mono_ms.saturating_add(self.timeout_ms(&request));
-                Some(Parked { origin, request, deadline_ms })
-            }
-            _ => {
-                self.give_up(step, pending);
-                None
             }
         }
     }

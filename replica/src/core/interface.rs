@@ -42,6 +42,21 @@ pub enum Durability {
     Volatile,
 }
 
+/// When a write goes to the next owner, as the node that it was passed on to has not answered. Only what can be done twice
+/// does ([`Write::may_be_repeated`](crate::Write::may_be_repeated),
+/// [`Procedures::may_be_repeated`](crate::Procedures::may_be_repeated)).
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Repeats {
+    /// It fails, and may take effect.
+    Never,
+    /// If that node's process has ended ([`Event::Ended`]), and the write is of less than 32 KiB. Where a shell sends what
+    /// an event tells before it stores what it writes, such a node keeps nothing of it that the others have not heard.
+    IfEnded,
+    /// Whenever that node has left the picture. It may have written it, told nobody, and be back: then what was written
+    /// over or removed since comes back with it.
+    IfGone,
+}
+
 /// What a node keeps for owners that do not answer.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Standing {
@@ -58,11 +73,8 @@ pub struct Settings {
     pub durability: Durability,
     /// After how long a request fails for want of owners.
     pub timeout_ms: u64,
-    /// Is a write passed on once more if the node that it was passed on to is gone? Only what can be done twice
-    /// ([`Write::may_be_repeated`](crate::Write::may_be_repeated),
-    /// [`Procedures::may_be_repeated`](crate::Procedures::may_be_repeated)). That node may have written it, told nobody, and be
-    /// back: then what was written over or removed since comes back with it.
-    pub repeats_writes: bool,
+    /// When a write is passed on once more.
+    pub repeats_writes: Repeats,
     /// About how much one anti-entropy answer carries; a single cell is never cut.
     pub answer_bytes: usize,
     /// How much the siblings of a cell may come to, together: each owner's must fit one message with those of the
@@ -93,7 +105,7 @@ impl Default for Settings {
         Self {
             durability: Durability::Flushed,
             timeout_ms: 2_000,
-            repeats_writes: false,
+            repeats_writes: Repeats::IfEnded,
             answer_bytes: 256 * 1024,
             cell_bytes: 48 * 1024 * 1024,
             state_bytes: 32 * 1024 * 1024,
@@ -123,6 +135,8 @@ pub enum Event {
     Due,
     /// The picture of the cluster has changed.
     View(Arc<View>),
+    /// The process of a node has ended: its connection was closed, and its machine says that nobody listens there.
+    Ended(NodeId),
     /// Mint under this incarnation from now on; it is on disk.
     Reincarnate(Incarnation),
     /// Read everything once, from now on, within the budget.

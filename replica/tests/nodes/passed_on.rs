@@ -1,8 +1,8 @@
 //! Who carries a request out if the node that coordinates its key cannot, or takes long.
 
 use replica::{
-    Answer, CellId, DAMAGED, Durability, Event, Failure, LAST_WORDS_MS, Message, Operation, Quorum, Read, Request,
-    RequestId, Settings, TICK_MS, Write,
+    Answer, CellId, DAMAGED, Durability, Event, Failure, LAST_WORDS_MS, Message, Operation, Quorum, Read, Repeats,
+    Request, RequestId, Settings, TICK_MS, Write,
 };
 
 use crate::support::{Nodes, partition, request};
@@ -16,6 +16,12 @@ fn read() -> Request {
 
 fn set(value: &str) -> Request {
     request("k", Operation::Write(Write::Set(value.into())))
+}
+
+/// The last of three nodes hears that the process of another has ended.
+fn has_ended(nodes: &mut Nodes, node: usize) {
+    let sent = nodes.handle(2, Event::Ended(nodes.id(node)));
+    nodes.deliver(2, sent);
 }
 
 fn value(answers: &[(RequestId, Answer)]) -> Option<String> {
@@ -220,7 +226,7 @@ fn commands_around_a_write_whose_coordinator_ends_keep_their_order() {
 /// repeated an earlier write over a later one.
 #[test]
 fn a_write_that_is_repeated_late_comes_before_what_waited_for_it() {
-    let mut nodes = Nodes::new(3, Settings { repeats_writes: true, ..Settings::default() });
+    let mut nodes = Nodes::new(3, Settings { repeats_writes: Repeats::IfGone, ..Settings::default() });
     let increment = request("n", Operation::Write(Write::Increment(CellId::value(), 1)));
     let _lost = nodes.handle(2, Event::Client(RequestId(6), set("first")));
     let _lost = nodes.handle(2, Event::Client(RequestId(7), increment));
@@ -251,9 +257,12 @@ fn a_read_that_was_passed_on_twice_is_asked_of_another_if_the_last_one_is_gone()
 #[test]
 fn a_write_whose_coordinator_is_gone_is_passed_on_again_where_that_is_wanted_and_can_be() {
     let increment = || request("n", Operation::Write(Write::Increment(CellId::value(), 1)));
-    for (repeats_writes, write, is_written) in
-        [(true, set("v"), true), (true, increment(), false), (false, set("v"), false)]
-    {
+    for (repeats_writes, write, is_written) in [
+        (Repeats::IfGone, set("v"), true),
+        (Repeats::IfGone, increment(), false),
+        (Repeats::IfEnded, set("v"), false),
+        (Repeats::Never, set("v"), false),
+    ] {
         let mut nodes = Nodes::new(3, Settings { repeats_writes, ..Settings::default() });
         let lost = nodes.handle(2, Event::Client(RequestId(7), write));
         assert!(matches!(lost[..], [(to, _)] if to == nodes.id(0)), "{lost:?}");
@@ -271,8 +280,47 @@ fn a_write_whose_coordinator_is_gone_is_passed_on_again_where_that_is_wanted_and
 }
 
 #[test]
+fn a_short_plain_write_goes_on_at_once_when_its_coordinator_has_ended() {
+    let increment = request("n", Operation::Write(Write::Increment(CellId::value(), 1)));
+    for (repeats_writes, write, ended, goes_on) in [
+        (Repeats::IfEnded, set("v"), 0, true),
+        (Repeats::IfEnded, set("v"), 1, false),
+        (Repeats::IfEnded, set(&"v".repeat(32 * 1024)), 0, false),
+        (Repeats::IfEnded, increment, 0, false),
+        (Repeats::Never, set("v"), 0, false),
+    ] {
+        let mut nodes = Nodes::new(3, Settings { repeats_writes, ..Settings::default() });
+        let _lost = nodes.handle(2, Event::Client(RequestId(7), write));
+        assert!(nodes.answers_of(|nodes| nodes.up(&[1, 2])).is_empty(), "it may only be cut off");
+        let answers = nodes.answers_of(|nodes| has_ended(nodes, ended));
+        assert_eq!(matches!(answers[..], [(RequestId(7), Answer::Written(_))]), goes_on, "{answers:?}");
+        let later = nodes.answers_of(|nodes| nodes.pass_time(LAST_WORDS_TICKS));
+        assert_eq!(matches!(later[..], [(RequestId(7), Answer::Failed(_))]), !goes_on, "{later:?}");
+    }
+}
+
+#[test]
+fn what_was_passed_on_to_a_node_that_has_ended_stays_in_its_order() {
+    for has_increment in [false, true] {
+        let mut nodes = Nodes::new(3, Settings::default());
+        let increment = has_increment.then(|| request("n", Operation::Write(Write::Increment(CellId::value(), 1))));
+        for (id, request) in (7..).zip([set("first"), read(), set("second")].into_iter().chain(increment)) {
+            let _lost = nodes.handle(2, Event::Client(RequestId(id), request));
+        }
+        nodes.up(&[1, 2]);
+        assert!(nodes.ask(2, set("third")).is_empty(), "it waits");
+        let mut answers = nodes.answers_of(|nodes| has_ended(nodes, 0));
+        assert_eq!(answers.is_empty(), has_increment, "whose answer may be on its way");
+        answers.extend(nodes.answers_of(|nodes| nodes.pass_time(LAST_WORDS_TICKS)));
+        answers.retain(|(id, _)| *id == RequestId(8));
+        assert_eq!(value(&answers).as_deref(), Some("first"));
+        assert_eq!(value(&nodes.ask(2, read())).as_deref(), Some("third"));
+    }
+}
+
+#[test]
 fn a_write_that_was_passed_on_again_in_vain_may_have_taken_effect() {
-    let mut nodes = Nodes::new(3, Settings { repeats_writes: true, ..Settings::default() });
+    let mut nodes = Nodes::new(3, Settings { repeats_writes: Repeats::IfGone, ..Settings::default() });
     let strict = Request { quorum: Quorum { kind: replica::QuorumKind::Strict, ..Quorum::default() }, ..set("v") };
     let _lost = nodes.handle(2, Event::Client(RequestId(7), strict));
     let answers = nodes.answers_of(|nodes| nodes.up(&[2]));

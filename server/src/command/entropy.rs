@@ -10,7 +10,6 @@ use crate::gather::Step;
 use crate::node::Node;
 use crate::resp::Reply;
 use crate::session::Session;
-use crate::worker::ToWorker;
 
 pub(super) static COMMANDS: &[Command] = &[
     here(
@@ -78,8 +77,6 @@ fn entropy(_: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
 
 fn scrub(_: &Arguments<'_>, _: &mut Session, node: &Arc<Node>) -> Step {
     node.scrubs.begin();
-    for worker in 0..node.workers() {
-        node.tell(worker, ToWorker::Event(replica::Event::Scrub));
-    }
+    node.tell_all(&replica::Event::Scrub);
     Reply::ok().into()
 }

@@ -1,11 +1,12 @@
 //! Dialling: a node keeps a connection for each lane to every other node.
 
+use std::io::ErrorKind;
 use std::net::SocketAddr;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
-use replica::{Capabilities, NodeId};
+use replica::{Capabilities, Event, NodeId};
 use tokio::io::AsyncWriteExt as _;
 use tokio::net::{TcpStream, lookup_host};
 use tokio::sync::mpsc::UnboundedReceiver;
@@ -27,12 +28,15 @@ use crate::tls::Duplex;
 const EXIT_REFUSED: i32 = 78;
 /// How often a node that has moved looks who is where it was.
 const LOOK_TIME: Duration = Duration::from_secs(1);
+/// When a node is dialled again that has closed its connection: what it has said last has been read by then.
+const FIRST_REDIAL_TIME: Duration = Duration::from_millis(20);
 /// How long `--join` tries.
 const JOIN_TIME: Duration = Duration::from_secs(10);
 
 /// Starts a link for every node and address that is wanted.
 pub(crate) async fn keep_links(mut wanted: UnboundedReceiver<(NodeId, SocketAddr)>, node: Arc<Node>, own: SocketAddr) {
     while let Some((to, address)) = wanted.recv().await {
+        node.peers.afterwards.begin();
         let mut links = node.peers.links.write().unwrap_or_else(PoisonError::into_inner);
         // An entry with this node's own address is of one that was here before it.
         if to == node.id || address == own || links.get(&to).is_some_and(|link| link.address == address) {
@@ -51,8 +55,21 @@ pub(crate) async fn keep_links(mut wanted: UnboundedReceiver<(NodeId, SocketAddr
 async fn keep_lane(to: NodeId, address: SocketAddr, mut queue: LaneQueue, node: Arc<Node>, own: SocketAddr) {
     let (mut refused_since, mut said_at) = (None, None::<Instant>);
     let speaks_for_link = queue.lane == Lane::Requests;
+    // Since when the other end has closed the connection, unless something else was heard of it since.
+    let mut closed_at = None::<Instant>;
     loop {
-        match dial(address, &node, own, queue.lane).await {
+        let dialled = dial(address, &node, own, queue.lane).await;
+        match &dialled {
+            Err(Error::Join(_, why)) if why.kind() == ErrorKind::ConnectionRefused => {
+                if closed_at.take().is_some() {
+                    node.tell_all(&Event::Ended(to));
+                }
+            }
+            // A process that ends may still be listening.
+            Err(Error::Join(_, why)) if is_closed(why) => {}
+            _ => closed_at = None,
+        }
+        match dialled {
             Ok((stream, Met { node: other, capabilities, sequence, .. })) if other == to => {
                 refused_since = None;
                 note_objection(&node, to, false);
@@ -60,12 +77,15 @@ async fn keep_lane(to: NodeId, address: SocketAddr, mut queue: LaneQueue, node: 
                 if speaks_for_link {
                     node.with_cluster(|cluster, now, out| cluster.linked(to, now, out));
                 }
+                let linked_at = Instant::now();
                 let ended = queue.pump(stream, sequence, &node.peers.counters).await;
                 queue.set_up(None);
                 if speaks_for_link {
                     node.with_cluster(|cluster, now, out| cluster.lost(to, now, out));
                 }
                 let Err(why) = ended else { return };
+                let has_stood = linked_at.elapsed() > REDIAL_TIME;
+                closed_at = (speaks_for_link && has_stood && is_closed(&why)).then(Instant::now);
                 node.peers.note_end("connection to", Some(&node.view().name(to)), &why);
                 let said = format!("the link to {} at {address} is gone: {why}", node.view().name(to));
                 if speaks_for_link && node.peers.complaints.is_news(&said) {
@@ -115,8 +135,14 @@ async fn keep_lane(to: NodeId, address: SocketAddr, mut queue: LaneQueue, node: 
             node.peers.links.write().unwrap_or_else(PoisonError::into_inner).remove(&to);
             return;
         }
-        sleep(REDIAL_TIME).await;
+        // Writes may wait to hear whether it has ended.
+        sleep(closed_at.map_or(REDIAL_TIME, |at| at.elapsed().clamp(FIRST_REDIAL_TIME, REDIAL_TIME))).await;
     }
+}
+
+/// Has the other end closed the connection?
+fn is_closed(why: &std::io::Error) -> bool {
+    matches!(why.kind(), ErrorKind::ConnectionReset | ErrorKind::BrokenPipe | ErrorKind::UnexpectedEof)
 }
 
 /// Another node says whether this one may go on. What it said to clients meanwhile nobody else would know.
@@ -169,7 +195,7 @@ async fn dial(address: SocketAddr, node: &Node, own: SocketAddr, lane: Lane) -> 
         let (reply, more) = greeted.map_err(|why| not_greeted(why, tls.is_some()))?;
         Ok::<_, std::io::Error>((stream, reply, more))
     };
-    let greeted = timeout(GREETING_TIME, greet).await.unwrap_or_else(|_| Err(std::io::ErrorKind::TimedOut.into()));
+    let greeted = timeout(GREETING_TIME, greet).await.unwrap_or_else(|_| Err(ErrorKind::TimedOut.into()));
     match greeted.map_err(|why| Error::Join(address, why))? {
         (_, Reply::Refused(why), _) => Err(Error::Refused(address, why)),
         (_, Reply::InUse(_), _) if node.peers.met_itself.swap(false, Ordering::Relaxed) => {
@@ -194,9 +220,8 @@ async fn dial(address: SocketAddr, node: &Node, own: SocketAddr, lane: Lane) -> 
 
 /// Who speaks TLS ends a connection without a word if the other does not.
 fn not_greeted(why: std::io::Error, by_tls: bool) -> std::io::Error {
-    use std::io::ErrorKind::{ConnectionReset, UnexpectedEof};
     match why.kind() {
-        ConnectionReset | UnexpectedEof if !by_tls => std::io::Error::new(
+        ErrorKind::ConnectionReset | ErrorKind::UnexpectedEof if !by_tls => std::io::Error::new(
             why.kind(),
             "it ended the connection without a word, as one does that speaks TLS: give this node --peer-tls-cert, --peer-tls-key and --peer-tls-ca as well",
         ),

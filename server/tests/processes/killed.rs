@@ -27,12 +27,12 @@ fn write_and_read(mut client: Client, name: usize, is_over: &AtomicBool) -> Vec<
 }
 
 /// What clients of the other nodes are refused while this happens to the first of three.
-fn refused_while(retry_writes: &str, happens: impl FnOnce(&mut Process)) -> Vec<String> {
+fn refused_while(retry_writes: Option<u8>, happens: impl FnOnce(&mut Process)) -> Vec<String> {
     let data = tempfile::tempdir().expect("a folder");
     let [mut first, b, c] = three_nodes(data.path());
     let others: [&Process; 2] = [&b, &c];
-    for node in others {
-        assert_eq!(node.client().run(&format!("CONFIG SET retry-writes {retry_writes}")), "OK");
+    for (node, when) in others.into_iter().filter_map(|node| Some(node).zip(retry_writes)) {
+        assert_eq!(node.client().run(&format!("CONFIG SET retry-writes {when}")), "OK");
     }
     let is_over = AtomicBool::new(false);
     std::thread::scope(|scope| {
@@ -49,14 +49,46 @@ fn refused_while(retry_writes: &str, happens: impl FnOnce(&mut Process)) -> Vec<
 }
 
 #[test]
-fn clients_of_the_other_nodes_notice_nothing_where_writes_are_repeated() {
-    let refused = refused_while("1", Process::kill);
+fn clients_of_the_other_nodes_notice_nothing_of_one_that_is_killed() {
+    let refused = refused_while(None, Process::kill);
     assert!(refused.is_empty(), "{} of them, such as {:?}", refused.len(), refused.first());
+}
+
+/// A node that had stored a write before it told of it would bring it back, beside the one that was repeated and removed.
+#[test]
+fn what_was_repeated_and_removed_does_not_come_back_with_the_node_that_was_killed() {
+    let data = tempfile::tempdir().expect("a folder");
+    let [mut a, b, _c] = three_nodes(data.path());
+    for round in 0..3 {
+        let is_over = AtomicBool::new(false);
+        let write_and_remove = |name: usize| {
+            let mut client = b.client();
+            for key in (0..).map(|n| format!("{round}-{name}-{n}")).take_while(|_| !is_over.load(Relaxed)) {
+                assert_eq!(client.call(&["SET", &key, "v"]), "OK");
+                assert!(client.call(&["DEL", &key]).parse::<u8>().is_ok());
+            }
+        };
+        std::thread::scope(|scope| {
+            (0..24).for_each(|name| drop(scope.spawn(move || write_and_remove(name))));
+            std::thread::sleep(Duration::from_millis(300));
+            a.kill();
+            std::thread::sleep(Duration::from_millis(300));
+            is_over.store(true, Relaxed);
+        });
+        a = Process::serve(&data.path().join("a"), &["--name", "a", "--join", &b.peer_address()]);
+        a.client().until("DOT.WITH R 3 GET k", |value| value == "(nil)");
+        let keys = a.client().run("KEYS *");
+        for key in keys.lines() {
+            assert_eq!(a.client().run(&format!("DOT.WITH R 3 GET {key}")), "(nil)", "{key}");
+        }
+        // It coordinates again once it has caught up.
+        std::thread::sleep(Duration::from_millis(1_500));
+    }
 }
 
 #[test]
 fn clients_of_the_other_nodes_notice_nothing_of_one_that_is_asked_to_end() {
-    let refused = refused_while("0", |node| {
+    let refused = refused_while(Some(0), |node| {
         node.terminate();
         assert!(node.wait().success());
     });

@@ -92,24 +92,29 @@ impl Core {
         }
     }
 
-    /// Has what was passed on to nodes that have left the picture wait for their last words, where a write of a client is
-    /// among it that may not be repeated, or where something waits behind it already.
-    pub(super) fn await_last_words(&mut self, step: &Step<'_>) {
-        let Some(view) = &self.view else { return };
-        let has_gone = |to: &NodeId| !view.alive.contains(to);
+    /// Where a client's write was passed on to a node that has left the picture, and may not be repeated.
+    pub(super) fn partitions_in_doubt(&self) -> BTreeSet<PartitionId> {
+        let has_gone = |to: &NodeId| self.view.as_ref().is_some_and(|view| !view.alive.contains(to));
         let writes = self.pending.values().filter(|pending| {
             let is_clients = matches!(pending.origin, Origin::Client(_));
             is_clients
                 && matches!(&pending.what, Awaited::Forwarded { to, read: None, write: None, .. } if has_gone(to))
         });
+        writes.map(|pending| pending.partition).collect()
+    }
+
+    /// Has what was passed on to nodes that have left the picture wait for their last words, where a write of a client is
+    /// among it that may not be repeated, or where something waits behind it already.
+    pub(super) fn await_last_words(&mut self, step: &Step<'_>) {
+        let Some(view) = &self.view else { return };
         let awaited = self.in_place.iter().filter(|(_, in_place)| !in_place.last_words.is_empty());
-        let partitions: BTreeSet<PartitionId> =
-            writes.map(|pending| pending.partition).chain(awaited.map(|(partition, _)| *partition)).collect();
+        let mut partitions = self.partitions_in_doubt();
+        partitions.extend(awaited.map(|(partition, _)| *partition));
         let until_ms = step.now.mono_ms + LAST_WORDS_MS;
         for (ticket, pending) in self.pending.iter_mut().filter(|(_, pending)| partitions.contains(&pending.partition))
         {
             if let Awaited::Forwarded { to, last_words_ms: last_words_ms @ None, .. } = &mut pending.what
-                && has_gone(to)
+                && !view.alive.contains(to)
             {
                 *last_words_ms = Some(until_ms);
                 self.in_place.entry(pending.partition).or_default().last_words.push((*ticket, until_ms));

@@ -13,7 +13,7 @@ use crate::partition::Order;
 use crate::quorum::{Holder, Medium, Need, Nodes, QuorumKind, Receipt};
 
 /// Writes of at least so much are counted by the coordinator: their deltas are long messages.
-const COUNTED_BYTES: u64 = 32 * 1024;
+pub(super) const COUNTED_BYTES: u64 = 32 * 1024;
 
 impl Core {
     /// # Errors
