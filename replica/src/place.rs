@@ -26,7 +26,7 @@ pub enum CellKind {
 
 impl CellKind {
     /// The kinds of which a key has many cells.
-    pub(crate) const COLLECTIONS: [Self; 5] = [Self::Member, Self::Field, Self::Score, Self::Item, Self::Entry];
+    pub const COLLECTIONS: [Self; 5] = [Self::Member, Self::Field, Self::Score, Self::Item, Self::Entry];
     const ALL: [Self; 8] =
         [Self::Value, Self::Member, Self::Field, Self::Score, Self::Item, Self::Deadline, Self::Entry, Self::Note];
 

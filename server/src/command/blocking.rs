@@ -1,5 +1,5 @@
 //! Commands that wait for an element: they try, and try again whenever a key they wait for has changed here, or after a
-//! while, for the keys may be changed where this node has no part in it.
+//! while, for the keys may be changed where this node has no part in it. At each node, who has waited longest is served first.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -30,8 +30,12 @@ struct Attempt {
     look: Request,
     /// The key that is told with what it gives, where the command itself does not.
     told: Option<Vec<u8>>,
-    /// What it takes from, if it puts it into another key as well.
-    moves_from: Option<CellKind>,
+    /// What it takes from.
+    kind: CellKind,
+    /// May it take several? Then it has to be the first in line.
+    takes_several: bool,
+    /// Does it put that into another key?
+    moves: bool,
     last: LastWrite,
 }
 
@@ -56,14 +60,19 @@ impl Attempt {
         }
     }
 
-    /// Is it worth trying, by what its key is?
-    fn is_promising(found: &Answer) -> bool {
-        !matches!(found, Answer::Found(found) if found.kind.is_none())
+    /// Is it worth trying, by what its key is, and by whether one of so many elements is for this client?
+    fn is_promising(&self, found: &Answer, has_turn: impl FnOnce(usize) -> bool) -> bool {
+        let Answer::Found(found) = found else { return true };
+        match found.kind {
+            Some(kind) if kind == self.kind && self.takes_several => has_turn(1),
+            Some(kind) if kind == self.kind => has_turn(usize::try_from(found.counts.of(kind)).unwrap_or(usize::MAX)),
+            other => other.is_some(),
+        }
     }
 
     /// Is its key what it moves elements from?
     fn can_take(&self, found: &Answer) -> bool {
-        self.moves_from.is_some() && matches!(found, Answer::Found(found) if found.kind == self.moves_from)
+        self.moves && matches!(found, Answer::Found(found) if found.kind == Some(self.kind))
     }
 }
 
@@ -75,7 +84,9 @@ pub(super) fn first_of(arguments: &Arguments<'_>, session: &Session, node: &Arc<
         request: of(&[command.as_bytes(), key], key, session, node),
         look: look(key, session, node),
         told: Some(key.to_vec()),
-        moves_from: None,
+        kind: taken_by(command.as_bytes()),
+        takes_several: false,
+        moves: false,
         last: session.last_write.clone(),
     };
     let attempts = keys.iter().map(attempt).collect();
@@ -134,7 +145,9 @@ fn one_by_one(command: &[&[u8]], keys: &[&[u8]], session: &Session, node: &Node)
         request: of(&[&[command[0], b"1", key], rest].concat(), key, session, node),
         look: look(key, session, node),
         told: None,
-        moves_from: None,
+        kind: taken_by(command[0]),
+        takes_several: rest.len() > 1,
+        moves: false,
         last: session.last_write.clone(),
     };
     Ok(keys.iter().map(attempt).collect())
@@ -159,10 +172,17 @@ pub(super) fn until_moved(
         request: of(command, source, session, node),
         look: look(source, session, node),
         told: None,
-        moves_from: Some(CellKind::Item),
+        kind: CellKind::Item,
+        takes_several: false,
+        moves: true,
         last: session.last_write.clone(),
     }];
     begin(attempts, timeout, &[source], session, node)
+}
+
+/// What the command of this name takes.
+fn taken_by(name: &[u8]) -> CellKind {
+    if matches!(name.first(), Some(b'Z' | b'z')) { CellKind::Score } else { CellKind::Item }
 }
 
 fn of(command: &[&[u8]], key: &[u8], session: &Session, node: &Node) -> Request {
@@ -195,24 +215,24 @@ fn begin(attempts: Vec<Attempt>, timeout: &[u8], keys: &[&[u8]], session: &Sessi
             let node = Arc::clone(node);
             Step::Wait(Box::pin(async move { wait(attempts, (&keys, client), deadline, &node, seen.as_ref()).await }))
         }
-        false if attempts.iter().any(|attempt| attempt.moves_from.is_some()) => Reply::Null.into(),
+        false if attempts.iter().any(|attempt| attempt.moves) => Reply::Null.into(),
         false => Reply::NullArray.into(),
     };
     Step::Ask(
         looks,
         Box::new(move |found, node| {
-            let promising = promising(&found);
+            let is_promising = |place: &usize| {
+                let attempt @ Attempt { look, kind, .. } = &attempts[*place];
+                let has_turn = |elements| !waits || node.waiting_clients.leave_one(&look.key, *kind, elements);
+                attempt.is_promising(&found[*place], has_turn)
+            };
+            let promising = (0..found.len()).rev().filter(is_promising).collect();
             try_next(promising, attempts, node, go_on)
         }),
     )
 }
 
-/// The places of the attempts that are worth trying, the first of them last.
-fn promising(found: &[Answer]) -> Vec<usize> {
-    (0..found.len()).rev().filter(|place| Attempt::is_promising(&found[*place])).collect()
-}
-
-/// Tries one after the other, at once.
+/// Tries one after the other, at once: the attempts at these places, the last of them first.
 fn try_next(
     mut promising: Vec<usize>,
     attempts: Vec<Attempt>,
@@ -242,7 +262,7 @@ async fn wait(
     node: &Arc<Node>,
     seen: Option<&Seen>,
 ) -> Reply {
-    let waiting = node.waiting_clients.enter(keys, client);
+    let waiting = node.waiting_clients.enter(keys, client, attempts.first().map(|attempt| attempt.kind));
     let is_over = || deadline.is_some_and(|deadline| Instant::now() >= deadline);
     loop {
         let looks: Vec<_> = attempts.iter().map(|attempt| Seen::ask(seen, node, attempt.look.clone())).collect();
@@ -250,11 +270,14 @@ async fn wait(
         for look in looks {
             found.push(look.await);
         }
-        for place in promising(&found).into_iter().rev() {
-            let answer = Seen::ask(seen, node, attempts[place].request.clone()).await;
-            match attempts[place].given(&answer, node) {
+        for (attempt, found) in attempts.iter().zip(&found) {
+            if !attempt.is_promising(found, |elements| waiting.has_turn(&attempt.look.key, elements)) {
+                continue;
+            }
+            let answer = Seen::ask(seen, node, attempt.request.clone()).await;
+            match attempt.given(&answer, node) {
                 // It was no list when this was told, and may be one again - unless that is said of where it would go.
-                Some(reply) if reply == Reply::wrong_type() && !attempts[place].can_take(&found[place]) => {}
+                Some(reply) if reply == Reply::wrong_type() && !attempt.can_take(found) => {}
                 Some(reply) => return reply,
                 None => {}
             }

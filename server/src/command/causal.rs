@@ -387,7 +387,7 @@ fn poll(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> S
     let asked = request(session, node, &key, Operation::Read(Read::Cells(either_member(&cell))));
     let (node, has_seen, client) = (Arc::clone(node), session.seen.clone(), session.id);
     Step::Wait(Box::pin(async move {
-        let waiting = node.waiting_clients.enter(std::slice::from_ref(&key), client);
+        let waiting = node.waiting_clients.enter(std::slice::from_ref(&key), client, None);
         loop {
             let found = match Seen::ask(has_seen.as_ref(), &node, asked.clone()).await {
                 Answer::Found(found) => found,

@@ -380,7 +380,7 @@ async fn wait(
     node: &Arc<Node>,
 ) -> Reply {
     let keys = reading.keys();
-    let waiting = node.waiting_clients.enter(&keys, client);
+    let waiting = node.waiting_clients.enter(&keys, client, None);
     loop {
         let asked: Vec<_> = reading.requests(node).into_iter().map(|request| Seen::ask(seen, node, request)).collect();
         let mut answers = Vec::with_capacity(asked.len());

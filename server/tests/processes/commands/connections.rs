@@ -87,6 +87,36 @@ fn whoever_waits_is_told_from_any_node_and_takes_nothing_when_gone() {
     assert_eq!(three.client(0).run("LRANGE jobs 0 -1"), "two");
 }
 
+/// The story: all were woken at once, and whoever was quickest took the element. Of workers that came back at once, some
+/// had all jobs.
+#[test]
+fn who_has_waited_longest_is_served_first() {
+    let data = tempfile::tempdir().unwrap();
+    let node = Process::serve(data.path(), &["--workers", "2"]);
+    let mut client = node.client();
+    let mut wait = |command: &[&str], place: usize| {
+        let mut waiting = node.client();
+        waiting.send(&request(command));
+        client.until("INFO Clients", |info| info.contains(&format!("blocked_clients:{place}\r")));
+        waiting
+    };
+    // One that waits for another type holds nobody up.
+    let mut ranked = wait(&["BZPOPMIN", "jobs", "0"], 1);
+    let mut workers: Vec<Client> = (2..10).map(|place| wait(&["BLPOP", "other", "jobs", "jobs", "0"], place)).collect();
+    for job in 0..40 {
+        client.run(&format!("RPUSH jobs {job}"));
+        let worker = &mut workers[job % 8];
+        assert_eq!(worker.receive_text(), format!("jobs\n{job}"));
+        worker.send(&request(&["BLPOP", "jobs", "0"]));
+        client.until("INFO Clients", |info| info.contains("blocked_clients:9\r"));
+    }
+    client.run("RPUSH jobs a b c d e f g h");
+    let given: String = workers.iter_mut().map(|worker| worker.receive_text().replace("jobs\n", "")).collect();
+    assert!(given.starts_with('a') && given.len() == 8, "{given}");
+    client.run("ZADD jobs 1 m");
+    assert_eq!(ranked.receive_text(), "jobs\nm\n1");
+}
+
 #[test]
 fn whoever_waits_can_be_let_go() {
     let (node, _data) = alone();
