@@ -188,6 +188,8 @@ impl Begun {
 
 /// The answers of one command, as they come in.
 pub struct Gather {
+    /// The number of its connection.
+    pub client: u64,
     begun: Cell<Option<Begun>>,
     /// What its client has seen, and where each answer is about.
     seen: Option<(Seen, Vec<PartitionId>)>,
@@ -263,6 +265,7 @@ impl Gather {
                     (seen, partitions.collect())
                 });
                 let gather = Rc::new(Self {
+                    client: begun.client.id,
                     seen,
                     begun: Cell::new(Some(begun)),
                     node: Arc::clone(node),

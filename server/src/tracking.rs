@@ -61,6 +61,16 @@ struct Tracker {
     inbox: Arc<Client>,
     /// It is told of all keys that begin so, whether it has read them or not; none: of what it has read.
     prefixes: Option<Vec<Vec<u8>>>,
+    /// Is it told of its own writes, too?
+    own: Own,
+}
+
+/// Whether a client is told of what it has written itself.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Own {
+    Told,
+    /// `NOLOOP`: not where this node has carried the write out.
+    Untold,
 }
 
 impl Tracking {
@@ -81,9 +91,9 @@ impl Tracking {
     }
 
     /// A client is told from now on, at this inbox.
-    pub(crate) fn enter(&self, client: &Arc<Client>, inbox: Arc<Client>, prefixes: Option<Vec<Vec<u8>>>) {
+    pub(crate) fn enter(&self, client: &Arc<Client>, inbox: Arc<Client>, prefixes: Option<Vec<Vec<u8>>>, own: Own) {
         self.with(|tables| {
-            let tracker = Tracker { client: Arc::clone(client), inbox, prefixes };
+            let tracker = Tracker { client: Arc::clone(client), inbox, prefixes, own };
             tables.clients.insert(client.id, tracker);
             self.count.store(tables.clients.len(), Ordering::SeqCst);
         });
@@ -132,11 +142,16 @@ impl Tracking {
         });
     }
 
-    /// Tells whoever has read what a batch changes.
-    pub fn note(&self, batch: &Batch) {
+    /// Tells one client that everything is void.
+    pub(crate) fn tell_of_all(&self, id: u64) {
+        self.with(|tables| tables.clients.get(&id).into_iter().for_each(|tracker| tracker.tell(None)));
+    }
+
+    /// Tells whoever has read what a batch changes, all of which one client may be known to have written.
+    pub fn note(&self, batch: &Batch, writer: Option<u64>) {
         if self.count() > 0 {
             let changed: HashSet<&[u8]> = batch.keys().collect();
-            self.with(|tables| changed.into_iter().for_each(|key| tables.change(key)));
+            self.with(|tables| changed.into_iter().for_each(|key| tables.change(key, writer)));
         }
     }
 
@@ -161,9 +176,18 @@ impl Tracking {
 }
 
 impl Tables {
-    fn change(&mut self, key: &[u8]) {
+    fn change(&mut self, key: &[u8], writer: Option<u64>) {
+        let untold = writer.filter(|id| self.clients.get(id).is_some_and(|tracker| tracker.own == Own::Untold));
+        // It may keep what it has written, so it has to hear of the next change.
+        let keeps = untold.filter(|id| self.keys.get(key).is_some_and(|known| known.readers.contains(id)));
+        if let Some(id) = keeps {
+            self.keep_readers(key, |reader, _| reader != id);
+        }
         self.void(key);
-        for tracker in self.clients.values() {
+        if let Some(id) = keeps {
+            self.remember(id, key);
+        }
+        for tracker in self.clients.values().filter(|tracker| Some(tracker.client.id) != untold) {
             let prefixes = tracker.prefixes.iter().flatten();
             if prefixes.into_iter().any(|prefix| key.starts_with(prefix)) {
                 tracker.tell(Some(key));
@@ -267,7 +291,7 @@ mod tests {
     #[test]
     fn the_table_holds_no_more_than_it_may_and_what_falls_out_is_told() {
         let (tracking, (client, mut messages)) = (Tracking::default(), client(1));
-        tracking.enter(&client, Arc::clone(&client), None);
+        tracking.enter(&client, Arc::clone(&client), None, Own::Told);
         for n in 0..100 {
             tracking.remember(1, format!("k{n}").as_bytes(), 10);
         }
@@ -280,7 +304,7 @@ mod tests {
     #[test]
     fn the_oldest_falls_out_first_and_large_keys_do_before_there_are_many() {
         let (tracking, (client, mut messages)) = (Tracking::default(), client(1));
-        tracking.enter(&client, Arc::clone(&client), None);
+        tracking.enter(&client, Arc::clone(&client), None, Own::Told);
         ["a", "b", "a", "c"].iter().for_each(|key| tracking.remember(1, key.as_bytes(), 2));
         assert_eq!(told(&mut messages), [void("a")]);
         const KEY_BYTES: usize = 1024 * 1024;
@@ -291,15 +315,15 @@ mod tests {
         }
         assert_eq!(tracking.keys(), REMEMBERED_BYTES / KEY_BYTES - 1);
         assert!(tracking.remembers(1, &key(200)) && !tracking.remembers(1, &key(0)));
-        tracking.with(|tables| (74..=200).for_each(|n| tables.change(&key(n))));
+        tracking.with(|tables| (74..=200).for_each(|n| tables.change(&key(n), None)));
         tracking.with(|tables| assert_eq!((tables.keys.len(), tables.turns.len(), tables.bytes), (0, 0, 0)));
     }
 
     #[test]
     fn those_who_have_gone_are_swept_out_as_others_read() {
         let (tracking, (gone, _), (stays, mut messages)) = (Tracking::default(), client(1), client(2));
-        tracking.enter(&gone, Arc::clone(&gone), None);
-        tracking.enter(&stays, Arc::clone(&stays), None);
+        tracking.enter(&gone, Arc::clone(&gone), None, Own::Told);
+        tracking.enter(&stays, Arc::clone(&stays), None, Own::Told);
         let key = |n: usize| format!("k{n:03}");
         (0..100).for_each(|n| tracking.remember(1, key(n).as_bytes(), 1_000));
         tracking.remember(2, key(0).as_bytes(), 1_000);
@@ -313,10 +337,10 @@ mod tests {
     #[test]
     fn a_change_is_told_once_to_those_who_have_read_the_key_and_to_all_who_follow_its_prefix() {
         let (tracking, (reader, mut read), (follower, mut followed)) = (Tracking::default(), client(1), client(2));
-        tracking.enter(&reader, Arc::clone(&reader), None);
-        tracking.enter(&follower, Arc::clone(&follower), Some(vec![b"a".to_vec()]));
+        tracking.enter(&reader, Arc::clone(&reader), None, Own::Told);
+        tracking.enter(&follower, Arc::clone(&follower), Some(vec![b"a".to_vec()]), Own::Told);
         tracking.remember(1, b"a1", 10);
-        tracking.with(|tables| ["a1", "a1", "b1"].iter().for_each(|key| tables.change(key.as_bytes())));
+        tracking.with(|tables| ["a1", "a1", "b1"].iter().for_each(|key| tables.change(key.as_bytes(), None)));
         assert_eq!(told(&mut read), [void("a1")]);
         assert_eq!(told(&mut followed), [void("a1"), void("a1")]);
         assert!(!tracking.remembers(1, b"a1"));

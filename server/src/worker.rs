@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 
 use replica::{
     Action, Actor, Answer, Core, Event, Failure, Incarnation, Message, NodeId, Now, Operation, PARTITIONS, PartitionId,
-    Repeats, Request, RequestId, Settings, TICK_MS,
+    Repeats, Request, RequestId, Settings, TICK_MS, Write,
 };
 use tokio::net::TcpStream;
 use tokio::sync::mpsc::UnboundedReceiver;
@@ -63,6 +63,8 @@ pub enum ToWorker {
         worker: usize,
         /// What the answer must name.
         id: RequestId,
+        /// The number of the connection.
+        client: Option<u64>,
     },
     /// A request of somebody outside the workers.
     AskFromOutside {
@@ -175,7 +177,7 @@ pub struct Worker {
     owed: Vec<Owed>,
     bulk: Bulk,
     /// What other workers ask while reads hold too much, in its order.
-    put_off: VecDeque<(Request, Waiter)>,
+    put_off: VecDeque<(Request, Waiter, Option<u64>)>,
     /// For when there is a timer for what the core has to do next.
     timed_ms: Option<u64>,
     pace: Pace,
@@ -235,15 +237,20 @@ impl Worker {
     }
 
     fn handle(&mut self, event: Event) {
+        self.handle_at(self.now_at(Instant::now()), event, None);
+    }
+
+    /// Handles an event; what it writes may be known to be one client's.
+    fn handle_at(&mut self, now: Now, event: Event, writer: Option<u64>) {
         // Also in tasks of connections, whose runtime bears a panic.
         let _vital = Vital;
         let mut actions = std::mem::take(&mut self.actions);
-        self.core.handle(self.now_at(Instant::now()), event, &self.disk, &mut actions);
+        self.core.handle(now, event, &self.disk, &mut actions);
         for action in actions.drain(..) {
             match action {
                 Action::Write(batch) => {
                     self.node.waiting_clients.wake(&batch);
-                    self.node.tracking.note(&batch);
+                    self.node.tracking.note(&batch, writer);
                     self.disk.stage(batch);
                 }
                 Action::Send(to, message) => self.node.peers.send(to, &PeerFrame::Core(Box::new(message))),
@@ -320,13 +327,13 @@ impl Worker {
     /// Begins what other workers ask: they do not know how large the values are here.
     fn take_put_off(&mut self) {
         while self.node.scales.bytes() < HELD_BYTES
-            && let Some((request, waiter)) = self.put_off.pop_front()
+            && let Some((request, waiter, client)) = self.put_off.pop_front()
         {
-            self.ask(request, waiter);
+            self.ask(request, waiter, client);
         }
     }
 
-    fn ask(&mut self, request: Request, waiter: Waiter) {
+    fn ask(&mut self, request: Request, waiter: Waiter, client: Option<u64>) {
         self.next_id += 1;
         let id = RequestId(self.next_id);
         let owner = worker_of(request.partition, self.node.workers());
@@ -337,11 +344,18 @@ impl Worker {
             return self.answered.push_back((waiter, Answer::Failed(Failure::Busy { backlog_bytes })));
         }
         self.waiters.insert(id, waiter);
-        if owner == self.index {
-            self.handle(Event::Client(id, request));
-        } else {
-            self.node.tell(owner, ToWorker::Ask { request, worker: self.index, id });
+        if owner != self.index {
+            return self.node.tell(owner, ToWorker::Ask { request, worker: self.index, id, client });
         }
+        // Who removes everything is told of each key: he cannot know which there were.
+        let names_keys = !matches!(request.operation, Operation::Write(Write::Clear));
+        let writer = client.filter(|_| names_keys && self.node.tracking.count() > 0);
+        let now = self.now_at(Instant::now());
+        if writer.is_some() {
+            // What is due by now would be in the same batch, and is not this client's.
+            self.handle_at(now, Event::Due, None);
+        }
+        self.handle_at(now, Event::Client(id, request), writer);
     }
 }
 
@@ -372,7 +386,7 @@ impl WorkerRef {
 
     /// Asks the replicas; the answer comes to the gathering of a command, at this place of it.
     pub fn ask(&self, request: Request, gather: &Rc<Gather>, place: usize) {
-        self.0.borrow_mut().ask(request, Waiter::Here(Rc::clone(gather), place));
+        self.0.borrow_mut().ask(request, Waiter::Here(Rc::clone(gather), place), Some(gather.client));
         self.1.holds(self.0.borrow().node.scales.bytes());
     }
 
@@ -454,12 +468,14 @@ impl WorkerRef {
                     worker.handle(Event::Flushed(seq));
                 }
             }
-            ToWorker::Ask { request, worker, id } => {
+            ToWorker::Ask { request, worker, id, client } => {
                 let this = &mut *self.0.borrow_mut();
-                this.put_off.push_back((request, Waiter::Worker(worker, id)));
+                this.put_off.push_back((request, Waiter::Worker(worker, id), client));
                 this.take_put_off();
             }
-            ToWorker::AskFromOutside { request, waits } => self.0.borrow_mut().ask(request, Waiter::Outside(waits)),
+            ToWorker::AskFromOutside { request, waits } => {
+                self.0.borrow_mut().ask(request, Waiter::Outside(waits), None)
+            }
             ToWorker::Answered { id, answer } => {
                 let worker = &mut *self.0.borrow_mut();
                 if let Some(waiter) = worker.waiters.remove(&id) {

@@ -9,7 +9,7 @@ use crate::gather::Step;
 use crate::node::Node;
 use crate::resp::{Reply, parse_integer};
 use crate::session::Session;
-use crate::tracking::PREFIXES;
+use crate::tracking::{Own, PREFIXES};
 
 /// What a connection has chosen.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -17,6 +17,7 @@ pub struct Choice {
     which: Which,
     prefixes: Vec<Vec<u8>>,
     redirect: u64,
+    own: Own,
     /// It has said of the next command whether its keys are kept.
     caching: bool,
 }
@@ -49,9 +50,8 @@ const SWITCH_BROADCAST: &str = "ERR You can't switch BCAST mode on/off before di
     re-enabling it with a different mode.";
 const SWITCH_OPT: &str = "ERR You can't switch OPTIN/OPTOUT mode before disabling tracking for this client, and then \
     re-enabling it with a different mode.";
-const NO_LOOP: &str = "ERR NOLOOP is not there: a node cannot tell by whom a change was made that it hears of";
 
-/// `TRACKING ON | OFF [REDIRECT id] [PREFIX p ..] [BCAST] [OPTIN] [OPTOUT]`
+/// `TRACKING ON | OFF [REDIRECT id] [PREFIX p ..] [BCAST] [OPTIN] [OPTOUT] [NOLOOP]`
 pub(super) fn tracking(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Reply {
     match set(arguments, session, node) {
         Ok(()) => Reply::ok(),
@@ -66,7 +66,7 @@ fn set(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Re
             "ERR CLIENT TRACKING needs a connection of its own, at which it is told what is void",
         ));
     }
-    let (mut redirect, mut prefixes) = (0, Vec::new());
+    let (mut redirect, mut prefixes, mut own) = (0, Vec::new(), Own::Told);
     let (mut broadcast, mut opt_in, mut opt_out, mut at) = (false, false, false, 3);
     while at < arguments.len() {
         let follows = at + 1 < arguments.len();
@@ -85,7 +85,7 @@ fn set(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Re
             "BCAST" => broadcast = true,
             "OPTIN" => opt_in = true,
             "OPTOUT" => opt_out = true,
-            "NOLOOP" => return Err(Reply::error(NO_LOOP)),
+            "NOLOOP" => own = Own::Untold,
             _ => return Err(Reply::syntax_error()),
         }
         at += 1;
@@ -132,9 +132,9 @@ fn set(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Re
     }
     let inbox = node.clients.find(redirect).unwrap_or_else(|| Arc::clone(&session.client));
     let told = broadcast.then(|| if prefixes.is_empty() { vec![Vec::new()] } else { prefixes.clone() });
-    session.tracking = Some(Choice { which, prefixes, redirect, caching: false });
+    session.tracking = Some(Choice { which, prefixes, redirect, own, caching: false });
     session.client.track(Some(redirect));
-    node.tracking.enter(&session.client, inbox, told);
+    node.tracking.enter(&session.client, inbox, told, own);
     Ok(())
 }
 
@@ -209,6 +209,7 @@ pub(super) fn info(session: &Session) -> Reply {
             Which::Broadcast => (Some("bcast"), None),
         };
         flags.extend(word.into_iter().chain(said.filter(|_| choice.caching)));
+        flags.extend((choice.own == Own::Untold).then_some("noloop"));
     }
     let prefixes = session.tracking.iter().flat_map(|choice| choice.prefixes.iter().cloned());
     Reply::map([
@@ -238,6 +239,17 @@ pub(super) fn around(
     let takes = choice.takes_next() && !keys.is_empty();
     // What was said of the next command is of what MULTI gathers, and of the command within this one.
     choice.caching &= matches!(command.name, "CLIENT" | "MULTI" | "DOT.WITH");
+    let is_untold = choice.own == Own::Untold;
+    let begin = |session: &mut Session| {
+        let (step, id, node) = (begin(session), session.id, Arc::clone(node));
+        step.map_reply(move |reply| {
+            // What has failed may have changed something all the same, and its client does not know what.
+            if is_untold && matches!(&reply, Reply::Error(why) if why.starts_with("NOQUORUM")) {
+                node.tracking.tell_of_all(id);
+            }
+            reply
+        })
+    };
     if !takes {
         return begin(session);
     }

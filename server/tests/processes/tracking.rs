@@ -118,8 +118,40 @@ fn what_was_read_is_told_to_be_void_once_when_it_changes() {
     reader.run("GET k");
     writer.run("SET k 9");
     assert_eq!(reader.void(), Vec::<String>::new());
-    assert!(reader.run("CLIENT TRACKING ON NOLOOP").contains("NOLOOP is not there"));
     assert_eq!(writer.info("tracking_clients"), "0");
+}
+
+#[test]
+fn with_noloop_a_client_is_told_of_the_writes_of_others_only() {
+    let data = tempfile::tempdir().expect("a folder");
+    let node = Process::serve(data.path(), &["--workers", "2"]);
+    for (options, key) in
+        ["NOLOOP", "NOLOOP BCAST"].into_iter().flat_map(|it| ["a", "b", "c", "d"].map(|key| (it, key)))
+    {
+        let (mut own, mut other) = (Reader::tracking(&node, options), Reader::tracking(&node, options));
+        assert!(own.run("CLIENT TRACKINGINFO").contains("noloop"));
+        own.run(&format!("GET {key}"));
+        other.run(&format!("GET {key}"));
+        own.run(&format!("SET {key} 1"));
+        own.run(&format!("APPEND {key} 2"));
+        assert_eq!(own.void(), Vec::<String>::new(), "{options}");
+        assert!(other.void().contains(&key.to_owned()), "{options}");
+        other.run(&format!("SET {key} 3"));
+        assert_eq!(own.void(), [key], "it may have kept what it wrote");
+        own.run(&format!("GET {key}"));
+        own.run("FLUSHALL");
+        assert_eq!(own.void(), [key], "it does not know what there was");
+    }
+}
+
+#[test]
+fn with_noloop_everything_is_void_after_a_write_that_may_have_taken_effect() {
+    let data = tempfile::tempdir().expect("a folder");
+    let [a, _b, c] = three_nodes(data.path());
+    let mut own = Reader::tracking(&a, "NOLOOP");
+    c.signal("STOP");
+    assert!(own.run("DOT.WITH W 3 TIMEOUT 50 SET k v").contains("NOQUORUM"));
+    assert!(own.void().contains(&"*".to_owned()));
 }
 
 #[test]
