@@ -80,6 +80,11 @@ impl Counts {
         Self::position(kind).map(|at| &mut self.0[at])
     }
 
+    /// In the order of [`Counts::iter`].
+    pub(crate) fn all_mut(&mut self) -> &mut [u64] {
+        &mut self.0
+    }
+
     /// Kinds with their counts, those that are 0 among them, in the order in which they are shown.
     pub(crate) fn iter(&self) -> impl Iterator<Item = (CellKind, u64)> {
         CellKind::COLLECTIONS.into_iter().zip(self.0)

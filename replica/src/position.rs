@@ -12,6 +12,8 @@ use crate::digest;
 use crate::id::Dot;
 
 const RANK_BYTES: usize = 8;
+/// What tells the positions of two events apart: author, counter, and a last byte.
+const UNIQUE_BYTES: usize = 6 + 5 + 1;
 const MIDDLE: u64 = 1 << 63;
 
 /// The name of an element's cell.
@@ -84,7 +86,9 @@ impl Position {
     }
 
     fn ranked(rank: u64, dot: &Dot) -> Self {
-        Self::unique(rank.to_be_bytes().to_vec(), dot)
+        let mut steps = Vec::with_capacity(RANK_BYTES + UNIQUE_BYTES);
+        steps.extend_from_slice(&rank.to_be_bytes());
+        Self::unique(steps, dot)
     }
 
     fn unique(mut steps: Vec<u8>, dot: &Dot) -> Self {

@@ -307,18 +307,24 @@ pub(crate) fn all() -> impl Iterator<Item = &'static Command> {
 }
 
 /// Names are few and known: nobody makes them collide.
-type Table = HashMap<&'static [u8], &'static Command, foldhash::fast::FixedState>;
+type Table = HashMap<Name, &'static Command, foldhash::fast::FixedState>;
+
+/// A name in capitals, as numbers: the first sixteen bytes, the others, and how many there are.
+type Name = (u128, u64, usize);
+
+/// Nothing if it is longer than that of any command.
+fn name_of(name: &[u8]) -> Option<Name> {
+    let (head, tail) = name.split_at(name.len().min(16));
+    let number = |bytes: &[u8]| bytes.iter().fold(0, |number, byte| number << 8 | u128::from(byte.to_ascii_uppercase()));
+    (tail.len() <= 8).then(|| (number(head), number(tail) as u64, name.len()))
+}
 
 /// The command of this name, in any case.
 #[must_use]
 pub fn find(name: &[u8]) -> Option<&'static Command> {
     static TABLE: OnceLock<Table> = OnceLock::new();
-    let table = TABLE.get_or_init(|| all().map(|command| (command.name.as_bytes(), command)).collect());
-    let mut upper = [0; 32];
-    let upper = upper.get_mut(..name.len())?;
-    upper.copy_from_slice(name);
-    upper.make_ascii_uppercase();
-    table.get(&upper[..]).copied()
+    let table = TABLE.get_or_init(|| all().filter_map(|it| Some((name_of(it.name.as_bytes())?, it))).collect());
+    table.get(&name_of(name)?).copied()
 }
 
 impl Command {

@@ -21,9 +21,9 @@ use server::tools::{
     ReplaceOptions, RestoreOptions, ScrubOptions, StatusOptions,
 };
 
-/// Commands are many small allocations that live a few milliseconds: this allocator is made for that.
-#[global_allocator]
-static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+// Commands are many small allocations that live a few milliseconds: this allocator is made for that. It takes the place of
+// the system's `malloc`; as a global allocator it would be asked for an alignment each time, which costs half as much again.
+use mimalloc as _;
 
 /// A Redis-speaking Dynamo that keeps concurrent writes instead of losing them.
 #[derive(Parser)]

@@ -10,7 +10,7 @@
 
 use crate::digest;
 use crate::pack::{Names, Packer, Unpacker, damaged};
-use crate::place::{CellId, Counts};
+use crate::place::CellId;
 use crate::record::{CellState, KeyRecord, Meta, VERSION};
 use crate::residual::Residual;
 use crate::store::StoreError;
@@ -58,10 +58,8 @@ pub(crate) fn unpack(bytes: &[u8], names: &Names) -> Result<KeyRecord, StoreErro
         if kinds > 0x1f {
             return Err(damaged("a key has cells of no known kind"));
         }
-        for (_, (kind, _)) in Counts::default().iter().enumerate().filter(|(bit, _)| kinds >> bit & 1 == 1) {
-            if let Some(count) = key.counts.of_mut(kind) {
-                *count = unpacker.number()?;
-            }
+        for (_, count) in key.counts.all_mut().iter_mut().enumerate().filter(|(bit, _)| kinds >> bit & 1 == 1) {
+            *count = unpacker.number()?;
         }
         key.cells = unpacker.number()?;
         for shift in (0..64).step_by(8) {

@@ -539,7 +539,11 @@ impl Writing {
         self.written.changed += other.written.changed;
         self.written.own.context.union(&other.written.own.context);
         self.written.own.seen.extend(other.written.own.seen);
-        self.changes.extend(other.changes);
+        if self.changes.is_empty() {
+            self.changes = other.changes;
+        } else {
+            self.changes.extend(other.changes);
+        }
         self.notes.append(other.notes);
     }
 

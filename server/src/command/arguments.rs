@@ -76,12 +76,14 @@ impl<'a> Arguments<'a> {
 
     /// One of them; nothing beyond the last.
     #[must_use]
+    #[inline]
     pub fn get(&self, index: usize) -> &'a [u8] {
+        let index = self.from.saturating_add(index);
         match self.source {
-            _ if index >= self.len() => &[],
-            Source::Read(scanner, bytes) => scanner.arg(bytes, self.from + index),
-            Source::Kept(list) => &list[self.from + index].0,
-            Source::Travelled(list) => list[self.from + index],
+            Source::Read(scanner, bytes) if index < scanner.arg_count() => scanner.arg(bytes, index),
+            Source::Read(..) => &[],
+            Source::Kept(list) => list.get(index).map_or(&[], |argument| &argument.0),
+            Source::Travelled(list) => list.get(index).map_or(&[], |argument| argument),
         }
     }
 
