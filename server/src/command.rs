@@ -315,7 +315,8 @@ type Name = (u128, u64, usize);
 /// Nothing if it is longer than that of any command.
 fn name_of(name: &[u8]) -> Option<Name> {
     let (head, tail) = name.split_at(name.len().min(16));
-    let number = |bytes: &[u8]| bytes.iter().fold(0, |number, byte| number << 8 | u128::from(byte.to_ascii_uppercase()));
+    let number =
+        |bytes: &[u8]| bytes.iter().fold(0, |number, byte| number << 8 | u128::from(byte.to_ascii_uppercase()));
     (tail.len() <= 8).then(|| (number(head), number(tail) as u64, name.len()))
 }
 

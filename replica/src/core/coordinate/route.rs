@@ -1,0 +1,236 @@
+//! Which node carries a request out: this one, or another that it is passed on to.
+
+use crate::core::coordinate::{Awaited, Pending, Share, Task};
+use crate::core::{Action, Core, Origin, Repeats, RequestId, Step, TICK_MS};
+use crate::id::{NodeId, PartitionId};
+use crate::message::{Message, Ticket};
+use crate::operation::{Answer, Failure, Operation, Request};
+use crate::quorum::{Need, Part};
+
+/// How much longer somebody waits who has passed a request on than the one whom he has asked.
+fn slack_ms(timeout_ms: u64) -> u64 {
+    (timeout_ms / 4).max(2 * TICK_MS)
+}
+
+/// A request that was passed on, to be asked of somebody else in what is left of its time.
+pub(super) fn in_time_left(step: &Step<'_>, request: Request, deadline_ms: u64) -> Request {
+    let timeout_ms = request.timeout_ms.map(|timeout_ms| {
+        let left_ms = deadline_ms.saturating_sub(step.now.mono_ms + slack_ms(timeout_ms.into()));
+        u32::try_from(left_ms).unwrap_or(u32::MAX)
+    });
+    Request { timeout_ms, ..request }
+}
+
+impl Core {
+    pub(in crate::core) fn on_client(&mut self, step: &mut Step<'_>, id: RequestId, request: Request) {
+        let origin = Origin::Client(id);
+        let Some(view) = self.view.clone() else {
+            return step.out.push(origin.fail(Failure::NotAnOwner));
+        };
+        let Some(request) = self.keep_behind_reads(step, origin, request) else { return };
+        let partition = request.partition;
+        if matches!(request.operation, Operation::Entropy) {
+            return step.out.push(origin.answer(Answer::Entropy(self.entropy(partition))));
+        }
+        let serves = view.replicas(partition).serving.contains(&self.me.node);
+        // Reads go where writes go, so that a client's pipelined commands on one key take effect in their order.
+        let follows_writes = matches!(request.operation, Operation::Write(_) | Operation::Read(_));
+        let coordinator = if follows_writes { view.asked_first(partition) } else { view.coordinator(partition) };
+        let instead = coordinator.filter(|to| *to == self.me.node).and_then(|_| self.coordinates_instead(&request));
+        match instead.or(coordinator) {
+            Some(to) if self.reads_in_place_of(to, &request) => self.read_in_place(step, origin, request),
+            Some(to) if to == self.me.node && (follows_writes || self.can_be_read(partition)) => {
+                self.coordinate(step, origin, request, None);
+            }
+            // The coordinator knows every write that was answered; this owner may hear of one a moment later.
+            Some(_) if !follows_writes && request.quorum.nodes == Some(1) && serves && self.can_be_read(partition) => {
+                self.coordinate(step, origin, request, None);
+            }
+            // What looks at a whole partition is not asked of one that has only a part of it.
+            Some(to) if to == self.me.node => {
+                let others = view.replicas(partition).serving.iter().filter(|node| **node != to);
+                match others.copied().find(|node| view.alive.contains(node)) {
+                    Some(other) => {
+                        self.forward(step, origin, other, request);
+                    }
+                    None => step.out.push(origin.fail(Failure::NotAnOwner)),
+                }
+            }
+            Some(to) => {
+                let may_be_read_here =
+                    matches!(request.operation, Operation::Read(_)) && self.may_read_in_place(partition);
+                let ticket = self.forward(step, origin, to, request);
+                if may_be_read_here {
+                    self.hedges.start(ticket, step.now.mono_ms);
+                }
+            }
+            None => {
+                let replicas = view.replicas(partition);
+                let (needed, silent) = (replicas.majority(), replicas.serving.clone());
+                let answered = Vec::new();
+                step.out.push(origin.fail(Failure::NoQuorum { needed, answered, silent, may_take_effect: false }));
+            }
+        }
+    }
+
+    /// Whoever is asked to coordinate does, or says that it cannot; it asks a third node only if that one knows more of
+    /// the partition. One that is no owner does if it sees none either: then it stands in. Else it is the asker's way to
+    /// the node that it would ask itself.
+    pub(in crate::core) fn on_forward(
+        &mut self,
+        step: &mut Step<'_>,
+        from: NodeId,
+        ticket: Ticket,
+        request: Request,
+        share: Option<Share>,
+    ) {
+        let origin = Origin::Node(from, ticket, request.partition);
+        let partition = request.partition;
+        let follows_writes = matches!(request.operation, Operation::Write(_) | Operation::Read(_));
+        // What it passes on, it keeps in order as it does for its own clients.
+        let is_between = self.part_of(self.me.node, partition) == Part::StandIn;
+        let request = if is_between { self.keep_behind_reads(step, origin, request) } else { Some(request) };
+        let Some(request) = request else { return };
+        let coordinates = self.view.as_ref().is_some_and(|view| {
+            view.replicas(partition).serving.contains(&self.me.node)
+                || (follows_writes
+                    && view.coordinator(partition).is_none()
+                    && view.stand_ins(partition).contains(&self.me.node))
+        });
+        let behind_this = || self.view.as_ref()?.asked_first(partition).filter(|to| ![from, self.me.node].contains(to));
+        let relays = follows_writes && !coordinates && self.timeout_ms(&request) > 0;
+        if let Some(to) = self.coordinates_instead(&request).or_else(|| relays.then(behind_this)?) {
+            // Two that see the owners in another order do not pass it to and fro for long.
+            let timeout_ms = u32::try_from(self.timeout_ms(&request) * 3 / 4).ok();
+            self.forward(step, origin, to, Request { timeout_ms, ..request });
+        // What looks at a whole partition is not answered by one that has only a part of it.
+        } else if coordinates && (follows_writes || self.can_be_read(partition)) {
+            self.coordinate(step, origin, request, share.map(|share| (from, share)));
+        } else {
+            step.out.push(origin.fail(Failure::NotAnOwner));
+        }
+    }
+
+    /// Who coordinates in this node's place, as long as it does not know what is there: the next owner that answers. (The
+    /// last does all the same.) Reads of one that was away go along, to stay behind the writes. Of one that has had no
+    /// room to stand in, the next that does: also for what would fit, which must not pass what did not.
+    fn coordinates_instead(&self, request: &Request) -> Option<NodeId> {
+        let slot = self.partitions[usize::from(request.partition.number())].as_ref();
+        let was_away = slot.is_some_and(|slot| slot.was_away);
+        let knows = match request.operation {
+            Operation::Write(_) => !was_away && self.can_be_read(request.partition),
+            Operation::Read(_) => !was_away,
+            _ => true,
+        };
+        match request.operation {
+            _ if self.timeout_ms(request) == 0 => None,
+            Operation::Write(_) | Operation::Read(_) if self.too_full_for.contains(&request.partition) => {
+                self.next_stand_in(request.partition)
+            }
+            _ if knows => None,
+            _ => self.next_owner(request.partition, self.me.node),
+        }
+    }
+
+    /// The owner behind that one in the preference list that answers, this node not among them. It may be the one that
+    /// has asked: whoever is asked, one node writes.
+    fn next_owner(&self, partition: PartitionId, behind: NodeId) -> Option<NodeId> {
+        let view = self.view.as_ref()?;
+        let may = |node: &&NodeId| **node != self.me.node && view.alive.contains(node);
+        view.replicas(partition).serving.iter().skip_while(|node| **node != behind).skip(1).find(may).copied()
+    }
+
+    fn forward(&mut self, step: &mut Step<'_>, origin: Origin, to: NodeId, mut request: Request) -> Ticket {
+        // The coordinator gives up first, and says who was silent; unless this node counts itself.
+        let timeout_ms = self.timeout_ms(&request);
+        request.timeout_ms = u32::try_from(timeout_ms).ok();
+        let is_read = !matches!(request.operation, Operation::Write(_));
+        let read = is_read.then(|| Box::new(request.clone()));
+        let (write, if_ended) = match self.repeats(origin, &request) {
+            Repeats::Never => (None, None),
+            Repeats::IfEnded => (None, Some(Box::new(request.clone()))),
+            Repeats::IfGone => (Some(Box::new(request.clone())), None),
+        };
+        let timeout_ms = timeout_ms.saturating_add(slack_ms(timeout_ms));
+        let partition = request.partition;
+        let counted = if is_read { None } else { self.need_counted_here(&request) };
+        let (need, placement) = (counted.unwrap_or(Need::ANYBODY), self.view.as_ref().map_or(0, |view| view.placement));
+        let (keeps_session, tells, shared) = (false, request.tells, None);
+        let task = Task { origin, partition, need, timeout_ms, keeps_session, tells, shared, placement };
+        let ticket = self.ticket();
+        if !is_read {
+            self.last_write_passed_on[usize::from(partition.number())] = ticket;
+        }
+        let own = self.own_digest(step, &request);
+        // What comes back is about as large.
+        let weight = own.map(|(_, bytes)| self.scales.weigh(bytes));
+        let what = Awaited::Forwarded { to, read, write, if_ended, last_words_ms: None };
+        self.pending.insert(ticket, Pending { weight, ..task.pending(step, what) });
+        let message = match own {
+            Some((digest, _)) => Message::ForwardRead(ticket, request, digest),
+            None if counted.is_some() => Message::ForwardWrite(ticket, request),
+            None => Message::Forward(ticket, request),
+        };
+        step.out.push(Action::Send(to, message));
+        ticket
+    }
+
+    /// The digest of what this node would answer to a read by itself, and how much that is, if it counts.
+    fn own_digest(&mut self, step: &mut Step<'_>, request: &Request) -> Option<(u64, usize)> {
+        let Operation::Read(read) = &request.operation else { return None };
+        let partition = request.partition;
+        let owns = self.part_of(self.me.node, partition) == Part::Owner;
+        let counts = owns && self.can_be_read(partition) && self.waits_for_promise(partition).is_none();
+        if !counts {
+            return None;
+        }
+        self.quietly(step, partition, |p, txn| p.weigh(txn, &request.key, read))
+    }
+
+    pub(in crate::core) fn on_forwarded(&mut self, step: &mut Step<'_>, by: NodeId, ticket: Ticket, answer: Answer) {
+        let Some(pending) = self.pending.remove(&ticket) else { return };
+        let next = match &pending.what {
+            Awaited::Forwarded { to, read: Some(_), .. } if matches!(answer, Answer::Failed(Failure::NotAnOwner)) => {
+                self.next_owner(pending.partition, *to)
+            }
+            _ => None,
+        };
+        match (next, pending.what) {
+            (Some(next), Awaited::Forwarded { read: Some(request), .. }) => {
+                let request = in_time_left(step, *request, pending.deadline_ms);
+                self.forward(step, pending.origin, next, request);
+            }
+            _ => step.out.push(pending.origin.relay(by, answer.received(by))),
+        }
+    }
+
+    /// A request has failed here, and nothing has changed. Where that is for a record that cannot be read, the next
+    /// owner may have it; where this node may stand in for no more, the next one may.
+    pub(super) fn fail_here(&mut self, step: &mut Step<'_>, origin: Origin, request: Request, failure: Failure) {
+        let partition = request.partition;
+        // What a client has asked for here the owners before this one may have as well.
+        let before = || {
+            let view = self.view.as_ref().filter(|_| matches!(origin, Origin::Client(_)))?;
+            view.coordinator(partition).filter(|node| *node != self.me.node)
+        };
+        let next = match failure {
+            Failure::Store(_) => self.next_owner(partition, self.me.node).or_else(before),
+            Failure::StandInFull { .. } => {
+                self.too_full_for.insert(partition);
+                self.coordinates_instead(&request)
+            }
+            _ => None,
+        };
+        let Some(next) = next else { return step.out.push(origin.fail(failure)) };
+        if matches!(failure, Failure::Store(_)) {
+            // What is damaged is found, and healed.
+            self.scrub_now();
+        }
+        self.forward(step, origin, next, request);
+    }
+
+    /// The node that stands in behind this one.
+    fn next_stand_in(&self, partition: PartitionId) -> Option<NodeId> {
+        self.view.as_ref()?.stand_ins(partition).into_iter().skip_while(|node| *node != self.me.node).nth(1)
+    }
+}
