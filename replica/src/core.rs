@@ -89,6 +89,8 @@ pub struct Core {
     next_ticket: u64,
     /// Of each partition.
     last_write_passed_on: Box<[Ticket]>,
+    /// The last of those that is known to have been carried out.
+    last_write_carried_out: Box<[Ticket]>,
     held: BTreeMap<BatchSeq, Vec<Held>>,
     last_batch: BatchSeq,
     flushed: BatchSeq,
@@ -155,6 +157,7 @@ impl Core {
             // Answers to an earlier run's questions must not look like answers to this one's.
             next_ticket: u64::from(me.incarnation.0) << 32,
             last_write_passed_on: vec![Ticket(0); usize::from(PARTITIONS)].into(),
+            last_write_carried_out: vec![Ticket(0); usize::from(PARTITIONS)].into(),
             held: BTreeMap::new(),
             last_batch: BatchSeq::default(),
             flushed: BatchSeq::default(),

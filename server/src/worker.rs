@@ -370,6 +370,8 @@ fn settings(node: &Node) -> Settings {
     let timeout_ms = node.config.timeout_ms.get();
     let repeats_writes = match node.config.retry_writes.get() {
         0 => Repeats::Never,
+        // A removal that is done twice could free a lock that somebody else was given in between.
+        _ if node.config.conditional_quorum.get() > 0 => Repeats::Never,
         1 => Repeats::IfEnded,
         _ => Repeats::IfGone,
     };

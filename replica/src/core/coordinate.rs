@@ -329,7 +329,7 @@ impl Core {
             Verdict::Open => {}
             Verdict::Hopeless => {
                 if let Some(pending) = self.pending.remove(&ticket)
-                    && let Some(again) = self.repeat_or_give_up(step, pending)
+                    && let Some(again) = self.repeat_or_give_up(step, ticket, pending)
                 {
                     self.dispatch(step, again);
                 }
@@ -426,7 +426,7 @@ impl Core {
             match self.pending.remove(&ticket) {
                 Some(pending) if pending.deadline_ms > step.now.mono_ms => {
                     let partition = pending.partition;
-                    again.entry(partition).or_default().extend(self.repeat_or_give_up(step, pending));
+                    again.entry(partition).or_default().extend(self.repeat_or_give_up(step, ticket, pending));
                 }
                 Some(pending) => self.give_up(step, pending),
                 None => {}

@@ -318,6 +318,22 @@ fn what_was_passed_on_to_a_node_that_has_ended_stays_in_its_order() {
     }
 }
 
+/// The story: a removal that had found nothing waited for the disk of its coordinator, the write behind it did not. When that
+/// node was killed, the removal was repeated, and took what had been acknowledged since.
+#[test]
+fn a_write_is_not_repeated_once_a_later_one_has_been_carried_out() {
+    let mut nodes = Nodes::new(3, Settings::default());
+    let removal = nodes.handle(2, Event::Client(RequestId(7), request("k", Operation::Write(Write::RemoveKey))));
+    for (_, message) in removal {
+        let _lost = nodes.handle(0, Event::Peer(nodes.id(2), message));
+    }
+    assert!(matches!(nodes.ask(2, set("later"))[..], [(_, Answer::Written(_))]));
+    nodes.up(&[1, 2]);
+    let answers = nodes.answers_of(|nodes| has_ended(nodes, 0));
+    assert!(matches!(answers[..], [(RequestId(7), Answer::Failed(_))]), "{answers:?}");
+    assert_eq!(value(&nodes.ask(2, read())).as_deref(), Some("later"));
+}
+
 #[test]
 fn a_write_that_was_passed_on_again_in_vain_may_have_taken_effect() {
     let mut nodes = Nodes::new(3, Settings { repeats_writes: Repeats::IfGone, ..Settings::default() });

@@ -63,23 +63,26 @@ fn what_was_repeated_and_removed_does_not_come_back_with_the_node_that_was_kille
         let is_over = AtomicBool::new(false);
         let write_and_remove = |name: usize| {
             let mut client = b.client();
-            for key in (0..).map(|n| format!("{round}-{name}-{n}")).take_while(|_| !is_over.load(Relaxed)) {
-                assert_eq!(client.call(&["SET", &key, "v"]), "OK");
-                assert!(client.call(&["DEL", &key]).parse::<u8>().is_ok());
-            }
+            let keys = (0..).map(|n| format!("{round}-{name}-{n}")).take_while(|_| !is_over.load(Relaxed));
+            let is_done = |key: &String| {
+                client.call(&["SET", key, "v"]) == "OK" && client.call(&["DEL", key]).parse::<u8>().is_ok()
+            };
+            keys.filter(is_done).collect::<Vec<String>>()
         };
-        std::thread::scope(|scope| {
-            (0..24).for_each(|name| drop(scope.spawn(move || write_and_remove(name))));
+        let removed: Vec<String> = std::thread::scope(|scope| {
+            let clients: Vec<_> = (0..24).map(|name| scope.spawn(move || write_and_remove(name))).collect();
             std::thread::sleep(Duration::from_millis(300));
             a.kill();
             std::thread::sleep(Duration::from_millis(300));
             is_over.store(true, Relaxed);
+            clients.into_iter().flat_map(|client| client.join().expect("it is answered")).collect()
         });
         a = Process::serve(&data.path().join("a"), &["--name", "a", "--join", &b.peer_address()]);
-        a.client().until("DOT.WITH R 3 GET k", |value| value == "(nil)");
-        let keys = a.client().run("KEYS *");
-        for key in keys.lines() {
-            assert_eq!(a.client().run(&format!("DOT.WITH R 3 GET {key}")), "(nil)", "{key}");
+        let mut client = a.client();
+        client.until("DOT.WITH R 3 GET k", |value| value == "(nil)");
+        assert!(!removed.is_empty());
+        for key in removed {
+            assert_eq!(client.run(&format!("DOT.WITH R 3 GET {key}")), "(nil)", "{key}");
         }
         // It coordinates again once it has caught up.
         std::thread::sleep(Duration::from_millis(1_500));

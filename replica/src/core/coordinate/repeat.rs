@@ -6,7 +6,8 @@
 use crate::core::coordinate::write::COUNTED_BYTES;
 use crate::core::coordinate::{Awaited, Parked, Pending, in_time_left};
 use crate::core::{Action, Core, Origin, Repeats, Step};
-use crate::id::NodeId;
+use crate::id::{NodeId, PartitionId};
+use crate::message::Ticket;
 use crate::operation::{Answer, Failure, Operation, Request, Write};
 
 impl Core {
@@ -42,9 +43,24 @@ impl Core {
         self.expire(step);
     }
 
+    /// A write that was passed on has been carried out.
+    pub(super) fn note_carried_out(&mut self, partition: PartitionId, ticket: Ticket) {
+        let last = &mut self.last_write_carried_out[usize::from(partition.number())];
+        *last = ticket.max(*last);
+    }
+
     /// What was passed on in vain and may be asked of another, in what is left of its time. The rest is answered.
-    pub(super) fn repeat_or_give_up(&mut self, step: &mut Step<'_>, pending: Pending) -> Option<Parked> {
-        let Pending { origin, deadline_ms, .. } = pending;
+    pub(super) fn repeat_or_give_up(
+        &mut self,
+        step: &mut Step<'_>,
+        ticket: Ticket,
+        mut pending: Pending,
+    ) -> Option<Parked> {
+        let Pending { origin, deadline_ms, partition, .. } = pending;
+        if let Awaited::Forwarded { write, .. } = &mut pending.what {
+            // Answers do not come in the order of the writes: done again, it could undo a later one.
+            write.take_if(|_| ticket < self.last_write_carried_out[usize::from(partition.number())]);
+        }
         match pending.what {
             Awaited::Forwarded { read: Some(request), .. } | Awaited::Forwarded { write: Some(request), .. } => {
                 let request = in_time_left(step, *request, deadline_ms);

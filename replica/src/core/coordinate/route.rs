@@ -189,6 +189,9 @@ impl Core {
 
     pub(in crate::core) fn on_forwarded(&mut self, step: &mut Step<'_>, by: NodeId, ticket: Ticket, answer: Answer) {
         let Some(pending) = self.pending.remove(&ticket) else { return };
+        if matches!(answer, Answer::Written(_)) {
+            self.note_carried_out(pending.partition, ticket);
+        }
         let next = match &pending.what {
             Awaited::Forwarded { to, read: Some(_), .. } if matches!(answer, Answer::Failed(Failure::NotAnOwner)) => {
                 self.next_owner(pending.partition, *to)

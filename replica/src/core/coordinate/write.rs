@@ -142,6 +142,7 @@ impl Core {
             && matches!(pending.what, Awaited::Forwarded { to, read: None, .. } if to == from)
         {
             pending.what = Awaited::Write(written);
+            self.note_carried_out(partition, ticket);
         }
         for holder in holders {
             self.on_held(step, holder.node, ticket, holder.medium, None);
