@@ -7,7 +7,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use replica::{Answer, Failure, Operation, PartitionId, Request};
+use replica::{Answer, Failure, Operation, PartitionId, Request, Write};
 use smallvec::SmallVec;
 
 use crate::clients::Client;
@@ -109,10 +109,9 @@ impl Step {
         Step::Ask(requests, finish)
     }
 
-    /// Does it only look through partitions?
-    fn only_walks(&self) -> bool {
-        let walks = |request: &Request| matches!(request.operation, Operation::Scan { .. });
-        matches!(self, Step::Ask(requests, _) if !requests.is_empty() && requests.iter().all(walks))
+    /// Does it ask for something, and for nothing but this?
+    fn asks_only(&self, is_so: impl Fn(&Operation) -> bool) -> bool {
+        matches!(self, Step::Ask(all, _) if !all.is_empty() && all.iter().all(|request| is_so(&request.operation)))
     }
 
     /// Goes on from the step's one reply.
@@ -295,8 +294,18 @@ impl Gather {
             begun.turn.crowd().note(begun.now.duration_since(begun.at));
             let answers = self.answers.take().into_iter().flatten().collect();
             let next = finish(answers, &self.node);
-            // Nobody reads what a walk through all partitions would come to.
-            if !(begun.client.has_left() && next.only_walks()) {
+            let walks = next.asks_only(|operation| matches!(operation, Operation::Scan { .. }));
+            if walks && begun.client.has_left() {
+                // Nobody reads what it would come to.
+            } else if walks || next.asks_only(|operation| matches!(operation, Operation::Write(Write::Clear))) {
+                // A node that is alone answers each round at once: others would wait until the last is over.
+                let (node, worker) = (Arc::clone(&self.node), worker.clone());
+                tokio::task::spawn_local(async move {
+                    tokio::task::yield_now().await;
+                    Self::start(next, begun, &node, &worker);
+                    worker.end_turn();
+                });
+            } else {
                 Self::start(next, begun, &self.node, worker);
             }
         }

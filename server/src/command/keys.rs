@@ -16,8 +16,9 @@ use crate::node::Node;
 use crate::resp::{Reply, parse_integer};
 use crate::session::Session;
 
-/// How many partitions FLUSHALL empties at once.
-const CLEARED_AT_ONCE: usize = 32;
+/// How many partitions FLUSHALL empties at once, at most; and about how many keys, while other commands wait.
+const CLEARED_PARTITIONS: u64 = 32;
+const CLEARED_KEYS: u64 = 2_000;
 /// How many bits the hash of a key has.
 const HASH_BITS: u32 = 48;
 /// How many bits of a cursor stand for the place within a partition.
@@ -160,18 +161,22 @@ fn flushall(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) 
     if arguments.len() > 2 || arguments.len() == 2 && !arguments.is(1, "ASYNC") && !arguments.is(1, "SYNC") {
         return Reply::syntax_error().into();
     }
-    clear(everywhere(session, node, &Operation::Write(Write::Clear)))
+    clear(everywhere(session, node, &Operation::Write(Write::Clear)), 1)
 }
 
 /// Some partitions after the others: each takes its time to be emptied, and the last ones would not be waited for so long.
-fn clear(mut partitions: Vec<Request>) -> Step {
-    let some = partitions.split_off(partitions.len().saturating_sub(CLEARED_AT_ONCE));
+fn clear(mut partitions: Vec<Request>, at_once: u64) -> Step {
+    let some = partitions.split_off(partitions.len().saturating_sub(at_once as usize));
     Step::Ask(
         some,
         Box::new(move |answers, node| match first_refusal(&answers, node) {
             Some(refused) => refused.into(),
             None if partitions.is_empty() => Reply::ok().into(),
-            None => clear(partitions),
+            None => {
+                let removed = |answer: &Answer| if let Answer::Written(written) = answer { written.changed } else { 0 };
+                let keys = answers.iter().map(removed).fold(1, u64::saturating_add);
+                clear(partitions, (at_once * CLEARED_KEYS / keys).clamp(1, CLEARED_PARTITIONS))
+            }
         }),
     )
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use redis_protocol::resp2::types::OwnedFrame;
 
 use super::{alone, pipeline};
-use crate::support::Process;
+use crate::support::{Process, request};
 
 /// One that had ended counted still, and was chosen: there was no key then.
 #[test]
@@ -16,6 +16,23 @@ fn some_key_is_one_that_there_is() {
     client.run("SET k v");
     std::thread::sleep(Duration::from_millis(5));
     (0..20).for_each(|_| assert_eq!(client.run("RANDOMKEY"), "k"));
+}
+
+/// The story: where nothing waited for the disk, one round of `FLUSHALL` followed the other. With a million keys, nobody else
+/// was answered for six seconds.
+#[test]
+fn others_are_answered_while_everything_is_removed() {
+    let data = tempfile::tempdir().unwrap();
+    let node = Process::serve(data.path(), &["--durability", "interval", "--workers", "1"]);
+    let (mut client, mut other) = (node.client(), node.client());
+    for from in (0..30_000).step_by(1_000) {
+        let pairs = (from..from + 1_000).flat_map(|n| [format!("k{n}"), "v".to_owned()]);
+        assert_eq!(client.call(&["MSET".to_owned()].into_iter().chain(pairs).collect::<Vec<_>>()), "OK");
+    }
+    client.send(&request(&["FLUSHALL"]));
+    let left = std::iter::repeat_with(|| other.run("DBSIZE")).find(|keys| keys != "30000");
+    assert_ne!(left.as_deref(), Some("0"));
+    assert_eq!((client.receive_text().as_str(), other.run("DBSIZE").as_str()), ("OK", "0"));
 }
 
 #[test]
