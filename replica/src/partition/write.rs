@@ -139,7 +139,8 @@ impl Partition {
             // What is stored says all there is to say.
             return Ok(());
         }
-        if open.record.has_deadline && !open.record.is_present() {
+        // A deadline that was there without a key, as a merge may leave one, is not the new key's.
+        if open.record.has_deadline && !(open.was_present && open.record.is_present()) {
             let cell = self.load_cell(txn, &open, CellId::deadline())?;
             if !cell.state.live.is_empty() {
                 self.put(txn, &mut open, cell, &Put::Nothing, writing);

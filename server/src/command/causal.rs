@@ -367,8 +367,8 @@ fn nothing_to_decide() -> Reply {
     Reply::error("ERR no such key: there is nothing to decide")
 }
 
-/// Waits until the cell has something that the context has not seen, and shows it as DOT.GET does; nil if the time is
-/// over.
+/// Waits until the cell has something that the context has not seen, or nothing any more, and shows that as DOT.GET
+/// does; nil if the time is over.
 fn poll(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
     let cell = match options(arguments, 4, node).and_then(Options::only_cell) {
         Ok(cell) => cell,
@@ -397,6 +397,9 @@ fn poll(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> S
             let shown = shown_member(cell.clone(), &found);
             if found.cell(&shown).is_some_and(is_news) {
                 return seen(&found, &key, &shown, &node);
+            }
+            if !observed.context.is_empty() && found.cell(&shown).is_none_or(|state| state.live.is_empty()) {
+                return answer(Reply::Null, Vec::new());
             }
             if let Some(reply) = waiting.is_let_go(Reply::Null) {
                 return reply;

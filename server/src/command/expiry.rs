@@ -79,7 +79,8 @@ impl Deadline {
 
 /// When a key ends.
 pub(super) fn deadline_of(keys: &Keys<'_, '_>, key: &[u8]) -> Result<Option<u64>, Refused> {
-    Ok(keys.read(key, &Read::Summary)?.deadline_ms)
+    let found = keys.read(key, &Read::Summary)?;
+    Ok(found.kind.and(found.deadline_ms))
 }
 
 /// Decides when a key ends.

@@ -310,3 +310,36 @@ fn of_types_that_were_written_at_once_either_can_be_kept() {
     assert_eq!(decided.map(|command| at_b.run(command)), ["1", "2", "2", "7", "1"]);
     at_a.until("DOT.CONFLICTS 0 COUNT 10000", |found| found == "0");
 }
+
+/// The story: a key was emptied from two sides, or removed on one and given a deadline on the other. The deadline was left, and
+/// took away what was written under that name afterwards.
+#[test]
+fn a_deadline_that_has_lost_its_key_ends_no_later_one() {
+    let three = Three::start();
+    let (mut a, mut b) = (three.client(0), three.client(1));
+    for write in ["RPUSH q x y", "EXPIRE q 1000", "SET n v", "SET kept v"] {
+        a.run(&format!("DOT.WITH W 3 {write}"));
+    }
+    a.run("DOT.FAULT CUT a");
+    assert_eq!(pipeline(&mut a, &["LPOP q", "DEL n", "DEL kept"]), ["x", "1", "1"]);
+    assert_eq!(pipeline(&mut b, &["RPOP q", "EXPIRE n 1000", "EXPIRE kept 1000"]), ["y", "1", "1"]);
+    b.run("DOT.FAULT HEAL");
+    for (key, write) in [("q", "RPUSH q job"), ("n", "INCR n"), ("kept", "SET kept w KEEPTTL")] {
+        b.until(&format!("DOT.WITH R 3 EXISTS {key}"), |there| there == "0");
+        b.run(&format!("DOT.WITH R 3 {write}"));
+        b.until(&format!("DOT.WITH R 3 TTL {key}"), |left| left == "-1");
+    }
+}
+
+#[test]
+fn who_polls_a_value_is_told_that_it_has_gone() {
+    let (node, _data) = alone();
+    let (mut client, mut polling) = (node.client(), node.client());
+    client.run("SET k v");
+    let context = client.run("DOT.GET k").lines().nth(1).unwrap().to_owned();
+    polling.send(&request(&["DOT.POLL", "k", &context, "0"]));
+    client.until("INFO Clients", |info| info.contains("blocked_clients:1"));
+    client.run("DEL k");
+    assert_eq!(polling.receive_text(), "context\n(nil)\nsiblings");
+    assert_eq!(polling.run("DOT.POLL k - 20"), "(nil)", "who knows of nothing waits on");
+}
