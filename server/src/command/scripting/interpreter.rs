@@ -25,8 +25,10 @@ use crate::scripts::sha1_hex;
 const MEMORY_BYTES: usize = 64 * 1024 * 1024;
 /// After so many steps of a script the clock is looked at. One that makes a long text takes as long as thousands of others.
 const STEPS: u32 = 1_000;
-/// How many results `unpack` gives: each crosses between Lua and the server in a slot of its own.
+/// How many results a function of the server gives: each crosses between Lua and the server in a slot of its own.
 pub(super) const UNPACKED: i64 = 4_096;
+/// How many Lua's own `unpack` has room for, here as in Redis.
+const STACK_SLOTS: i64 = 8_000;
 /// How many arguments a function of the server takes, for the same reason.
 const ARGUMENTS: i64 = 6_000;
 /// What every script starts with.
@@ -136,7 +138,6 @@ const FORBIDDEN: &[&str] = &[
     "require",
     "getfenv",
     "setfenv",
-    "xpcall",
     "coroutine",
     "gcinfo",
 ];
@@ -171,8 +172,8 @@ fn interpreter() -> mlua::Result<Lua> {
     })?;
     let flatten = lua.create_function(|_, (list, from, to): (Table, Option<f64>, Option<f64>)| {
         let (from, to) = (from.unwrap_or(1.0) as i64, to.map_or(list.raw_len() as i64, |to| to as i64));
-        if to.saturating_sub(from) >= UNPACKED {
-            return Err(mlua::Error::runtime(format!("too many results to unpack: up to {UNPACKED} are")));
+        if to.saturating_sub(from) >= STACK_SLOTS {
+            return Err(mlua::Error::runtime(format!("too many results to unpack: fewer than {STACK_SLOTS} are")));
         }
         Ok((from, to))
     })?;
@@ -189,10 +190,11 @@ fn interpreter() -> mlua::Result<Lua> {
         _ => Ok("an error that is no text".to_owned()),
     })?;
     let given = (check, seek, expand, flatten, rep, text_of, ARGUMENTS);
-    let (call, run, few): (mlua::Function, mlua::Function, mlua::Function) =
+    let (call, run, few, listed): (mlua::Function, mlua::Function, mlua::Function, mlua::Function) =
         lua.load(PRELUDE).set_name("=(server)").call(given)?;
     libraries::add(&lua, &few)?;
     lua.set_named_registry_value("few", few)?;
+    lua.set_named_registry_value("listed", listed)?;
     lua.set_named_registry_value("call", call)?;
     lua.set_named_registry_value("run", run)?;
     for name in FORBIDDEN {
@@ -256,8 +258,8 @@ fn run(
     };
     script.set_environment(environment)?;
     let (keys, failed) = (RefCell::new(keys), RefCell::new(store_failed));
-    let carry_out_one = |list: Variadic<Value>| -> mlua::Result<Reply> {
-        let list = list.iter().map(argument).collect::<mlua::Result<Vec<ByteString>>>()?;
+    let carry_out_one = |(list, count): (Table, usize)| -> mlua::Result<Reply> {
+        let list = (1..=count).map(|at| argument(&list.raw_get(at)?)).collect::<mlua::Result<Vec<ByteString>>>()?;
         if list.is_empty() {
             return Err(mlua::Error::runtime("Please specify at least one argument for this redis lib call"));
         }
@@ -292,7 +294,7 @@ fn run(
     };
     let store_has_failed = || failed.borrow().is_some();
     let said = lua.scope(|scope| {
-        let tell = scope.create_function(|lua, list: Variadic<Value>| {
+        let tell = scope.create_function(|lua, list: (Table, usize)| {
             check_time(lua)?;
             let reply = carry_out_one(list).or_else(|why| match store_has_failed() {
                 true => Err(why),
@@ -301,8 +303,8 @@ fn run(
             to_lua(lua, &reply)
         })?;
         let call: mlua::Function = lua.named_registry_value("call")?;
-        let few: mlua::Function = lua.named_registry_value("few")?;
-        let tell: mlua::Function = few.call(tell)?;
+        let listed: mlua::Function = lua.named_registry_value("listed")?;
+        let tell: mlua::Function = listed.call(tell)?;
         redis.raw_set("call", call.call::<mlua::Function>(tell.clone())?)?;
         redis.raw_set("pcall", tell)?;
         let run: mlua::Function = lua.named_registry_value("run")?;
@@ -341,7 +343,8 @@ fn register(lua: &Lua, source: &[u8], environment: &Table) -> mlua::Result<Regis
         known.push((function, callback));
         Ok(())
     };
-    redis.raw_set("register_function", lua.create_function(take)?)?;
+    let few: mlua::Function = lua.named_registry_value("few")?;
+    redis.raw_set("register_function", few.call::<mlua::Function>(lua.create_function(take)?)?)?;
     let library = compile(lua, source, "@user_function")?;
     library.set_environment(environment.clone())?;
     library.call::<()>(())?;

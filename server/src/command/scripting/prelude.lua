@@ -27,6 +27,14 @@ function pcall(what, ...)
     if ok then return finish(true, unpack_(given, 1, count)) end
     return finish(false, plain(why))
 end
+local caught = pcall
+function xpcall(what, handle)
+    local function handled(ok, ...)
+        if ok then return true, ... end
+        return false, (handle((...)))
+    end
+    return handled(caught(what))
+end
 function unpack(list, from, to)
     from, to = flatten(list, from, to)
     return unpack_(list, from, to)
@@ -94,6 +102,10 @@ local function few(what)
         return what(...)
     end
 end
+-- A command may have more: they come in a table.
+local function listed(what)
+    return function(...) return what(pack(...)) end
+end
 local function call(tell)
     return function(...)
         local said = tell(...)
@@ -109,4 +121,4 @@ local function run(script)
     if type_(said) == 'table' then return nil, 'ERR the script failed with a table' end
     return nil, 'ERR ' .. tostring_(plain(said))
 end
-return call, run, few
+return call, run, few, listed

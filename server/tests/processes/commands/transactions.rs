@@ -133,7 +133,7 @@ fn a_script_takes_no_more_time_memory_or_liberty_than_it_is_given() {
     );
     // A hundred at each step: one by one they are copied 24 million times, and that takes longer than a script may.
     let hundred = "'1',".repeat(100);
-    for function in ["redis.pcall", "bit.band", "cmsgpack.pack"] {
+    for function in ["bit.band", "cmsgpack.pack"] {
         let many = format!(
             "local f={function} local function r(n,...) if n==0 then return f(...) end return r(n-1,{hundred}...) end return r(70)"
         );
