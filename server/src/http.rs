@@ -36,6 +36,7 @@ use crate::config::MAX_VALUE_BYTES;
 use crate::drain::{Drain, Stage};
 use crate::error::Error;
 use crate::node::{Node, wait_for_contact, wait_for_decisions};
+use crate::open_files;
 use crate::tls::{Duplex, HANDSHAKE_TIME};
 use commands::Commands;
 use turns::Turns;
@@ -123,7 +124,7 @@ pub(crate) fn start(node: &Arc<Node>, doors: Vec<Door<std::net::TcpListener>>) -
                 turns.begin();
                 std::future::pending::<()>().await;
             };
-            let room = Arc::new(Semaphore::new(CONNECTIONS));
+            let room = Arc::new(Semaphore::new(open_files::for_others(CONNECTIONS)));
             let serves =
                 doors.into_iter().map(|door| serve(door, router.clone(), Arc::clone(&room), Arc::clone(&node)));
             let door = Drain::door(&node);
@@ -152,7 +153,7 @@ async fn serve(Door { listener, by_tls }: Door<TcpListener>, router: Router, roo
             }
             Ok((stream, from)) => {
                 let (router, node) = (router.clone(), Arc::clone(&node));
-                let are_many = room.available_permits() < CONNECTIONS / 2;
+                let are_many = room.available_permits() < open_files::for_others(CONNECTIONS) / 2;
                 let head_time = if are_many { HEAD_TIME_IF_MANY } else { HEAD_TIME };
                 let tls = by_tls.then(|| node.certificates.for_clients()).flatten();
                 tokio::task::spawn_local(async move {

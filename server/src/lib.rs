@@ -41,6 +41,7 @@ pub mod monitors;
 pub mod nameplate;
 pub mod node;
 pub mod notifications;
+mod open_files;
 mod pace;
 pub mod pause;
 pub mod peer;

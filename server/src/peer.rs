@@ -29,6 +29,7 @@ use tokio::time::{Instant, sleep};
 
 use crate::fault::Faults;
 use crate::node::Node;
+use crate::open_files;
 use afterwards::Afterwards;
 pub use counters::Counters;
 pub use credit::Owed;
@@ -158,7 +159,7 @@ impl Peers {
             objectors: Mutex::default(),
             complaints: Complaints::default(),
             complaints_of_strangers: Complaints::default(),
-            guests: Semaphore::new(listen::GUESTS),
+            guests: Semaphore::new(open_files::for_others(listen::GUESTS)),
         }
     }
 

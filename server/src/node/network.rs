@@ -15,6 +15,7 @@ use tokio::time::timeout;
 use crate::drain::{Drain, Stage};
 use crate::error::Error;
 use crate::node::{Node, holdings};
+use crate::open_files;
 use crate::peer;
 use crate::place::Place;
 use crate::tls::look_after_certificates;
@@ -185,6 +186,12 @@ async fn turn_away(mut stream: TcpStream, why: &[u8], lingering: Arc<Semaphore>)
 /// Deals connections out to the workers in turn.
 async fn accept(listener: tokio::net::TcpListener, by_tls: bool, node: Arc<Node>) {
     let (mut next, lingering) = (0, Arc::new(Semaphore::new(LINGERING)));
+    let (files, wanted) = (open_files::for_clients(), node.config.max_clients.get());
+    if files < wanted && !by_tls {
+        tracing::warn!(
+            "{files} clients are taken, not {wanted} (maxclients): allow more open files (ulimit -n, LimitNOFILE=)"
+        );
+    }
     loop {
         match listener.accept().await {
             Ok((stream, from)) if node.is_closed_to(from.ip()) => {
@@ -193,7 +200,7 @@ async fn accept(listener: tokio::net::TcpListener, by_tls: bool, node: Arc<Node>
                 );
                 drop(tokio::task::spawn_local(turn_away(stream, DENIED, Arc::clone(&lingering))));
             }
-            Ok((stream, from)) => match node.clients.seat(node.config.max_clients.get()) {
+            Ok((stream, from)) => match node.clients.seat(node.config.max_clients.get().min(files)) {
                 Some(seat) => match stream.into_std() {
                     // A connection belongs to the runtime of the worker that serves it, not of the one that accepted it.
                     Ok(stream) => {

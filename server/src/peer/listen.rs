@@ -17,6 +17,7 @@ use tokio::time::{Instant, sleep, timeout, timeout_at};
 use tokio_io_timeout::TimeoutReader;
 
 use crate::node::Node;
+use crate::open_files;
 use crate::peer::credit::Credit;
 use crate::peer::frame::{FRAME_BYTES, PeerFrame, STRANGER_FRAME_BYTES, encode, invalid, read, read_greeting};
 use crate::peer::greeting::{FORM, Hello, MAGIC, Reply, Versions, Welcome, differences};
@@ -39,19 +40,20 @@ const GUEST_TIME: Duration = Duration::from_secs(60);
 
 /// Takes the connections of other nodes.
 pub(crate) async fn accept(listener: TcpListener, node: Arc<Node>) {
-    let (mut doors, mut said_at) = (VecDeque::<Weak<Notify>>::with_capacity(STRANGERS), None::<Instant>);
+    let strangers = open_files::for_others(STRANGERS);
+    let (mut doors, mut said_at) = (VecDeque::<Weak<Notify>>::with_capacity(strangers), None::<Instant>);
     loop {
         match listener.accept().await {
             Ok((stream, from)) => {
                 doors.retain(|door| door.strong_count() > 0);
-                if doors.len() == STRANGERS
+                if doors.len() == strangers
                     && let Some(first) = doors.pop_front().and_then(|door| door.upgrade())
                 {
                     first.notify_one();
                     if said_at.is_none_or(|at| at.elapsed() > SAY_AGAIN_TIME) {
                         said_at = Some(Instant::now());
                         tracing::warn!(
-                            "{STRANGERS} connections greet at the peer port at once: the first of them have to go"
+                            "{strangers} connections greet at the peer port at once: the first of them have to go"
                         );
                     }
                 }
@@ -211,13 +213,13 @@ async fn listen_to(
     let mut stream = BufReader::with_capacity(64 * 1024, Box::pin(TimeoutReader::new(stream)));
     stream.get_mut().as_mut().set_timeout_pinned(is_watched.then_some(SILENT_TIME));
     let is_member = || node.view().members.nodes.contains_key(&from);
-    let mut guest =
-        match is_member() {
-            true => None,
-            false => Some(node.peers.guests.try_acquire().map_err(|_| {
-                turned_away(format!("{GUESTS} connections of nodes that are no members are open already"))
-            })?),
-        };
+    let mut guest = match is_member() {
+        true => None,
+        false => Some(node.peers.guests.try_acquire().map_err(|_| {
+            let guests = open_files::for_others(GUESTS);
+            turned_away(format!("{guests} connections of nodes that are no members are open already"))
+        })?),
+    };
     let stays_until = Instant::now() + GUEST_TIME;
     let (mut noted_at_ms, mut is_told) = (0, false);
     loop {

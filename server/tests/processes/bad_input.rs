@@ -233,3 +233,20 @@ fn long_names_of_groups_and_consumers_are_refused_and_end_no_node() {
     }
     assert_eq!(client.run("XLEN s"), "1");
 }
+
+/// The story: a thousand connections that said nothing took all files that the process may have open. The storage could not
+/// open its next one, and the node ended.
+#[test]
+fn idle_connections_leave_files_for_the_storage() {
+    let data = tempfile::tempdir().unwrap();
+    let mut command = std::process::Command::new("sh");
+    command.args(["-c", r#"ulimit -n 300 && exec "$0" serve --listen 127.0.0.1:0 --durability none --data "$1""#]);
+    command.arg(env!("CARGO_BIN_EXE_dotted")).arg(data.path());
+    let node = Process::run(command).unwrap();
+    let mut client = node.client();
+    let mut idle: Vec<_> = (0..350).map(|_| node.client()).collect();
+    assert_eq!(idle[349].receive_text(), "ERR max number of clients reached");
+    node.until_logged("150 clients are taken, not 10000");
+    let value = "v".repeat(100_000);
+    (0..600).for_each(|n| assert_eq!(client.call(&["SET", &format!("k{n}"), &value]), "OK"));
+}
