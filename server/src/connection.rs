@@ -375,7 +375,7 @@ impl Connection {
     /// Tells how much it has in buffers, with what is being written, if that has changed much.
     fn count_buffers(&mut self, out_bytes: usize) {
         let replies = self.outbox.ready_bytes() + self.outbox.held_bytes.get() + out_bytes;
-        let bytes = self.input.capacity() + self.scanner.held_bytes() + replies;
+        let bytes = self.input.capacity() + self.scanner.held_bytes() + self.session.held_bytes() + replies;
         if bytes.abs_diff(self.counted_bytes) >= COUNTED_BYTES {
             self.counted_bytes = bytes;
             let limit_bytes = self.node.config.clients_bytes.get();

@@ -22,7 +22,7 @@ use crate::notifications::Notifications;
 use crate::resp::Reply;
 
 /// How much is said of a key at once: it has to travel to the node that was asked.
-const SAID_BYTES: usize = 128 * 1024 * 1024;
+pub(crate) const SAID_BYTES: usize = 128 * 1024 * 1024;
 
 /// The length of a word takes so much at most.
 const LENGTH_BYTES: usize = 5;
@@ -297,7 +297,19 @@ fn carry_out(
                 }
             }
             let words = commands.iter().map(|command| Arguments::kept(command).on_behalf_of(asker));
-            let replies = words.map(|words| command::carry_out(&words, keys, node));
+            let mut said_bytes = 0;
+            let replies = words.map(|words| {
+                let reply = command::carry_out(&words, keys, node)?;
+                let bytes = reply.strings_bytes();
+                if said_bytes + bytes > SAID_BYTES {
+                    let why = format!(
+                        "ERR it was carried out, but the replies of a transaction have up to {SAID_BYTES} bytes"
+                    );
+                    return Ok(Reply::error(why));
+                }
+                said_bytes += bytes;
+                Ok(reply)
+            });
             replies.collect::<Result<_, _>>().map(Reply::Array)
         }
         Call::Watch(key) => Ok(Reply::Integer(keys.digest(&key.0)? as i64)),

@@ -78,6 +78,8 @@ pub struct Session {
     pub coverage: Option<Coverage>,
     /// Its channels and patterns.
     pub follows: BTreeMap<Topic, BTreeSet<Vec<u8>>>,
+    /// What their names take.
+    pub follows_bytes: usize,
     /// Where its messages go.
     pub subscriber: Subscriber,
     /// What it has seen, if it keeps to it.
@@ -179,6 +181,7 @@ pub struct Transaction {
 #[derive(Debug, Default)]
 pub struct Watched {
     keys: RefCell<BTreeMap<ByteString, u64>>,
+    bytes: Cell<usize>,
     failed: Cell<bool>,
 }
 
@@ -199,7 +202,13 @@ impl Watched {
     pub fn answer(&self, key: ByteString, digest: Option<u64>) {
         match digest {
             // What it was first is what counts.
-            Some(digest) => drop(self.keys.borrow_mut().entry(key).or_insert(digest)),
+            Some(digest) => {
+                let bytes = kept_bytes(&key.0);
+                self.keys.borrow_mut().entry(key).or_insert_with(|| {
+                    self.bytes.set(self.bytes.get() + bytes);
+                    digest
+                });
+            }
             None => self.failed.set(true),
         }
     }
@@ -209,6 +218,11 @@ impl Watched {
     pub fn known(&self) -> Option<Vec<(ByteString, u64)>> {
         (!self.failed.get()).then(|| self.keys.take().into_iter().collect())
     }
+}
+
+/// About what it takes to keep a name in a table.
+pub(crate) fn kept_bytes(name: &[u8]) -> usize {
+    name.len() + 64
 }
 
 impl Session {
@@ -239,6 +253,7 @@ impl Session {
             quorums: Quorums::default(),
             coverage: None,
             follows: BTreeMap::new(),
+            follows_bytes: 0,
             subscriber,
             seen: None,
             last_write: LastWrite::default(),
@@ -251,6 +266,11 @@ impl Session {
             family: Family::NONE,
             replies: Replies::On,
         }
+    }
+
+    /// What the node keeps for it: its transaction, what it watches, and what it follows, here and where that is published.
+    pub(crate) fn held_bytes(&self) -> usize {
+        self.transaction.as_ref().map_or(0, |it| it.bytes) + self.watched.bytes.get() + 2 * self.follows_bytes
     }
 
     /// It gathers no more commands; gives back those that it has.

@@ -150,3 +150,35 @@ fn a_client_that_has_taken_its_replies_has_nothing_in_buffers() {
         watcher.until("CLIENT LIST", |list| buffered(list).iter().all(|bytes| *bytes < 1 << 20));
     }
 }
+
+/// The story: six kilobytes of commands had a node build a reply of four gigabytes.
+#[test]
+fn a_short_request_does_not_multiply_a_long_value_without_end() {
+    let data = tempfile::tempdir().expect("a directory");
+    let node = Process::serve(data.path(), &["--in-memory"]);
+    let mut client = node.client();
+    assert_eq!(client.call(&["SET", "k", &"x".repeat(4 << 20)]), "OK");
+    assert!(client.run(&format!("MGET{}", " k".repeat(300))).ends_with("name each once"));
+    assert_eq!(client.run("MGET k none k").len(), 2 * (4 << 20) + "\n(nil)\n".len());
+    client.run("MULTI");
+    (0..40).for_each(|_| drop(client.run("GET k")));
+    client.run("INCR n");
+    let said = client.run("EXEC");
+    assert_eq!(said.lines().filter(|line| line.starts_with("ERR it was carried out")).count(), 8);
+    assert!(said.ends_with("\n1"));
+}
+
+#[test]
+fn what_a_client_has_the_node_keep_is_among_what_it_has_in_buffers() {
+    let data = tempfile::tempdir().expect("a directory");
+    let node = Process::serve(data.path(), &["--maxmemory-clients", "2000000"]);
+    for (first, command) in [("PING", "SUBSCRIBE"), ("PING", "WATCH"), ("MULTI", "GET")] {
+        let mut client = node.client();
+        client.run(first);
+        let is_answered = |n: usize| {
+            client.try_send(&request(&[command, &format!("{n:010000}")])) && client.try_receive_text().is_some()
+        };
+        let kept = (0..400).map(is_answered).take_while(|is_answered| *is_answered).count();
+        assert!((50..400).contains(&kept), "{command}: {kept}");
+    }
+}

@@ -10,7 +10,7 @@ use crate::merges;
 use crate::node::Node;
 use crate::pubsub::Topic;
 use crate::resp::Reply;
-use crate::session::Session;
+use crate::session::{Session, kept_bytes};
 
 pub(super) static COMMANDS: &[Command] = &[
     here(
@@ -137,6 +137,7 @@ fn join(arguments: &Arguments<'_>, session: &mut Session, node: &Node, topic: To
     }
     let replies = arguments.skip(1).map(|name| {
         if session.follows.entry(topic).or_default().insert(name.to_vec()) {
+            session.follows_bytes += kept_bytes(name);
             node.pubsub.subscribe(topic, name, &session.subscriber);
         }
         note(word, topic, Reply::copied(name), session)
@@ -161,8 +162,8 @@ fn leave(arguments: &Arguments<'_>, session: &mut Session, node: &Node, topic: T
     }
     let replies = names.into_iter().map(|name| {
         node.pubsub.unsubscribe(topic, &name, session.id);
-        if let Some(names) = session.follows.get_mut(&topic) {
-            names.remove(&name);
+        if session.follows.get_mut(&topic).is_some_and(|names| names.remove(&name)) {
+            session.follows_bytes -= kept_bytes(&name);
         }
         note(word, topic, Reply::bulk(name), session)
     });

@@ -305,8 +305,8 @@ pub(super) fn ask_then(asked: Request, node: &Node, then: impl FnOnce(Found, &Ar
 
 /// Counts what reads have found, and tells of the keys that they have not, should somebody want to know: only then are
 /// there any.
-pub(super) fn tell_missed(keys: &[Vec<u8>], answers: &[Answer], node: &Node) {
-    for (place, answer) in answers.iter().enumerate() {
+pub(super) fn tell_missed<'a>(keys: &[Vec<u8>], answers: impl IntoIterator<Item = &'a Answer>, node: &Node) {
+    for (place, answer) in answers.into_iter().enumerate() {
         let Answer::Found(found) = answer else { continue };
         node.stats.read(found.kind.is_some());
         if let Some(key) = keys.get(place).filter(|_| found.kind.is_none()) {

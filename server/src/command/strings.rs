@@ -1,5 +1,6 @@
 //! Strings and numbers: one cell per key.
 
+use std::collections::HashMap;
 use std::sync::Arc;
 
 use crdt::{Decimal, reading};
@@ -16,6 +17,7 @@ use crate::command::{
 };
 use crate::gather::Step;
 use crate::node::Node;
+use crate::procedures::SAID_BYTES;
 use crate::resp::{Reply, parse_integer};
 use crate::session::Session;
 
@@ -202,22 +204,34 @@ fn getex(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, _: &Arc<Node>) -> D
 }
 
 fn mget(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
-    let mut requests = Vec::with_capacity(arguments.len() - 1);
-    for key in arguments.skip(1) {
-        if let Err(refused) = check_name(node, key) {
-            return refused.into();
-        }
-        requests.push(request(session, node, key, Operation::Read(Read::Cells(vec![CellId::value()]))));
+    if let Err(refused) = arguments.skip(1).try_for_each(|key| check_name(node, key)) {
+        return refused.into();
     }
+    // A key that is named again and again is read once.
+    let (mut requests, mut asked) = (Vec::with_capacity(arguments.len() - 1), HashMap::new());
+    let place_of = |key| {
+        *asked.entry(key).or_insert_with(|| {
+            requests.push(request(session, node, key, Operation::Read(Read::Cells(vec![CellId::value()]))));
+            requests.len() - 1
+        })
+    };
+    let places: Vec<usize> = arguments.skip(1).map(place_of).collect();
     let keys: Vec<Vec<u8>> = arguments.skip(1).filter_map(|key| node.notifications.if_missed(key)).collect();
     Step::ask_all(requests, move |answers, node| {
-        tell_missed(&keys, &answers, node);
+        tell_missed(&keys, places.iter().map(|place| &answers[*place]), node);
         first_refusal(&answers, node).unwrap_or_else(|| {
-            let value = |answer: &Answer| match answer {
-                Answer::Found(found) if found.kind == Some(CellKind::Value) => shown(found, &CellId::value()),
+            let value = |answer: Answer| match answer {
+                Answer::Found(found) if found.kind == Some(CellKind::Value) => shown(&found, &CellId::value()),
                 _ => Reply::Null,
             };
-            Reply::Array(answers.iter().map(value).collect())
+            let values: Vec<Reply> = answers.into_iter().map(value).collect();
+            let all = Reply::Array(places.iter().map(|place| values[*place].clone()).collect());
+            if all.strings_bytes() > values.iter().map(Reply::strings_bytes).sum::<usize>() + SAID_BYTES {
+                return Reply::error(format!(
+                    "ERR keys that are named again come to more than {SAID_BYTES} bytes: name each once"
+                ));
+            }
+            all
         })
     })
 }

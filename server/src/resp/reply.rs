@@ -78,6 +78,19 @@ impl Reply {
         Self::status("OK")
     }
 
+    /// How long its strings are, together. O(its parts).
+    #[must_use]
+    pub fn strings_bytes(&self) -> usize {
+        match self {
+            Self::Bulk(bytes) => bytes.len(),
+            Self::Array(all) | Self::Set(all) | Self::Push(all) => all.iter().map(Self::strings_bytes).sum(),
+            Self::Map(pairs) | Self::Pairs(pairs) | Self::Keyed(pairs) | Self::Attribute(pairs) => {
+                pairs.iter().map(|(name, value)| name.strings_bytes() + value.strings_bytes()).sum()
+            }
+            _ => 0,
+        }
+    }
+
     /// A status.
     pub const fn status(text: &'static str) -> Self {
         Self::Simple(Cow::Borrowed(text))
