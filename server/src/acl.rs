@@ -51,7 +51,7 @@ impl Acl {
     /// As the flags say: the user `default` with `--requirepass`, if there is one, and what `--aclfile` has.
     ///
     /// # Errors
-    /// [`Error::Acl`] with the line of the file.
+    /// [`Error::Acl`] with the line of the file; [`Error::Setting`] if it lets everybody in though a password is given.
     pub fn new(options: &ServeOptions) -> Result<Self, Error> {
         let mut definition = Definition::of_everybody();
         if let Some(password) = &options.requirepass {
@@ -65,6 +65,17 @@ impl Acl {
         if let Some(path) = &acl.file {
             let read = file::read(path).map_err(|why| Error::Acl(path.clone(), why))?;
             acl.replace(read);
+            match &options.requirepass {
+                Some(_) if acl.is_open() => {
+                    let why =
+                        "its user default needs no password, and --requirepass gives him one: leave one of the two out";
+                    return Err(Error::Setting(path.display().to_string(), why.to_owned()));
+                }
+                Some(password) if acl.authenticate(DEFAULT.as_bytes(), password.as_bytes()).is_none() => {
+                    tracing::warn!("--requirepass lets nobody in: the user default is as {} says", path.display());
+                }
+                _ => {}
+            }
         }
         Ok(acl)
     }

@@ -5,7 +5,7 @@ use std::io::{IsTerminal as _, Stderr, StderrLock, Write as _, stderr};
 use clap::ValueEnum;
 use tracing::{Level, Metadata};
 use tracing_subscriber::EnvFilter;
-use tracing_subscriber::filter::ParseError;
+use tracing_subscriber::filter::{LevelFilter, ParseError};
 use tracing_subscriber::fmt::MakeWriter;
 
 /// What the storage says below a warning is of use to those who work on it.
@@ -28,8 +28,10 @@ fn filter(level: &str) -> Result<EnvFilter, ParseError> {
 
 /// Takes a level, or a filter.
 pub(crate) fn check_level(level: &str) -> Result<String, String> {
+    // Any other word would be taken for the name of a module, and nothing else be logged.
+    let says_level = |part: &str| part.contains('=') || (!part.is_empty() && part.parse::<LevelFilter>().is_ok());
     match filter(level) {
-        Ok(_) if !level.is_empty() => Ok(level.to_owned()),
+        Ok(_) if level.split(',').all(says_level) => Ok(level.to_owned()),
         _ => Err("it takes error, warn, info, debug, trace, or a filter such as info,server=debug".to_owned()),
     }
 }
@@ -81,7 +83,8 @@ impl<'o> MakeWriter<'o> for Output {
 
 /// Logs from now on.
 pub fn start(level: Option<&str>, format: LogFormat) {
-    let from_environment = || std::env::var(EnvFilter::DEFAULT_ENV).ok().and_then(|level| filter(&level).ok());
+    let from_environment =
+        || std::env::var(EnvFilter::DEFAULT_ENV).ok().and_then(|level| filter(&check_level(&level).ok()?).ok());
     let filter = level.and_then(|level| filter(level).ok()).or_else(from_environment);
     let filter = filter.unwrap_or_else(|| EnvFilter::new(format!("{QUIET},info")));
     let logs = tracing_subscriber::fmt()
@@ -91,5 +94,16 @@ pub fn start(level: Option<&str>, format: LogFormat) {
     match format {
         LogFormat::Text => logs.with_ansi(stderr().is_terminal()).init(),
         LogFormat::Json => logs.json().flatten_event(true).with_current_span(false).with_span_list(false).init(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    /// The story: with Redis' word `warning` a node logged nothing at all.
+    #[test]
+    fn a_word_that_is_no_level_is_refused() {
+        let are_taken =
+            ["warn", "info,server=debug", "warning", "info,verbose", ""].map(|it| super::check_level(it).is_ok());
+        assert_eq!(are_taken, [true, true, false, false, false]);
     }
 }

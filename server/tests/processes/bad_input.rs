@@ -250,3 +250,17 @@ fn idle_connections_leave_files_for_the_storage() {
     let value = "v".repeat(100_000);
     (0..600).for_each(|n| assert_eq!(client.call(&["SET", &format!("k{n}"), &value]), "OK"));
 }
+
+/// The story: a node was started with a password, and took everybody without one.
+#[test]
+fn a_password_that_the_file_of_users_overrules_is_not_passed_over() {
+    let data = tempfile::tempdir().unwrap();
+    let file = data.path().join("users.acl");
+    let serve = |line: &str| {
+        std::fs::write(&file, line).unwrap();
+        Process::try_serve(&data.path().join("node"), &["--aclfile", file.to_str().unwrap(), "--requirepass", "new"])
+    };
+    let why = serve("user default on nopass ~* &* +@all\n").err().unwrap();
+    assert!(why.contains("leave one of the two out"), "{why}");
+    serve("user default on >old ~* &* +@all\n").unwrap().until_logged("--requirepass lets nobody in");
+}
