@@ -1,8 +1,8 @@
 //! `dotted backup` and `dotted restore`: keys as a file of commands that make them.
 //!
 //! A backup is what redis-cli `--pipe` takes, in the protocol's own words, with a last command that no server minds:
-//! `ECHO "dotted-backup <version> <keys> <CRC32 of all before, hexadecimal>"`, where the version is 2 if there are groups
-//! that read streams, and else 1. Restored, every write gets dots of the cluster
+//! `ECHO "dotted-backup <version> <keys> <CRC32 of all before, hexadecimal>"`, where the version is 3 if there are functions or
+//! buckets, else 2 if there are groups that read streams, and else 1. Restored, every write gets dots of the cluster
 //! it comes into: no dot of the old one is ever used again.
 
 use std::fs::File;
@@ -55,6 +55,9 @@ pub fn backup(options: &BackupOptions) -> Result<(), Error> {
     let partial = options.file.with_added_extension("partial");
     let failed = |why| Error::File(partial.clone(), why);
     let file = File::create(&partial).map_err(failed)?;
+    if let Ok(replaced) = options.file.metadata() {
+        file.set_permissions(replaced.permissions()).map_err(failed)?;
+    }
     let mut to = ToFile { out: BufWriter::new(file), path: partial.clone(), sum: crc32fast::Hasher::new(), version: 1 };
     let outcome = copy(&mut from, options.matching.as_deref(), &mut to)?;
     let mark = format!("{MARK} {} {} {:08x}", to.version, outcome.copied, to.sum.clone().finalize());
@@ -79,9 +82,12 @@ pub fn restore(options: &RestoreOptions) -> Result<(), Error> {
         return Err(Error::NotEmpty { address: options.to.node.to_string(), keys: there.unsigned_abs() });
     }
     let bar = bar(keys, KEYS_DONE);
-    let mut to = ToServer::new(client, if there > 0 { Present::Replaced } else { Present::None });
+    let mut to = ToServer::new(client, if options.replace { Present::Replaced } else { Present::None });
     let mut last = None;
     read_backup(&options.file, &mut |command| {
+        if [&b"FUNCTION"[..], b"DOT.BUCKET"].contains(&command[0].as_slice()) {
+            return to.decide(command);
+        }
         if last.as_deref() != Some(key_of(&command)) {
             last = Some(key_of(&command).to_vec());
             to.begin(&[key_of(&command)])?;
@@ -111,7 +117,7 @@ fn read_backup(path: &Path, visit: &mut dyn FnMut(Words) -> Result<(), Error>) -
             if is_mark {
                 let said = String::from_utf8_lossy(&command[1]).into_owned();
                 let mut rest = said.strip_prefix(MARK).unwrap_or_default().split_whitespace();
-                let version = rest.next().filter(|version| ["1", "2"].contains(version));
+                let version = rest.next().filter(|version| ["1", "2", "3"].contains(version));
                 let version = version.ok_or_else(|| not_one("its last command is of another version"))?;
                 let keys = rest.next().and_then(|keys| keys.parse().ok()).unwrap_or(0);
                 if said != format!("{MARK} {version} {keys} {:08x}", sum.finalize()) {
@@ -143,6 +149,11 @@ struct ToFile {
 impl Sink for ToFile {
     fn begin(&mut self, keys: &[&[u8]]) -> Result<Vec<bool>, Error> {
         Ok(vec![true; keys.len()])
+    }
+
+    fn decide(&mut self, command: Words) -> Result<(), Error> {
+        self.version = 3;
+        self.put(command)
     }
 
     fn put(&mut self, command: Words) -> Result<(), Error> {

@@ -19,6 +19,8 @@ use crate::tools::progress::bar;
 const PAGE_KEYS: usize = 64;
 /// How much is sent before the answers are waited for.
 pub(super) const SEND_BYTES: usize = 1024 * 1024;
+/// About how long one command is at most that brings a part of a key.
+const PART_BYTES: usize = 4 * 1024 * 1024;
 pub(super) const KEYS_DONE: &str = "{pos}/{len} keys, {per_sec}, {eta} left";
 /// The set of keys of which only a part has come yet: whoever begins anew after something went wrong replaces them.
 const UNFINISHED: &[u8] = b"dotted-import:unfinished";
@@ -75,6 +77,9 @@ pub(super) trait Sink {
 
     fn put(&mut self, command: Words) -> Result<(), Error>;
 
+    /// A command that makes no key: a library of functions, or the settings of a bucket.
+    fn decide(&mut self, command: Words) -> Result<(), Error>;
+
     /// A key begins, or ends, that comes in several commands.
     fn note_parts(&mut self, _key: &[u8], _begins: bool) -> Result<(), Error> {
         Ok(())
@@ -103,5 +108,8 @@ pub(super) fn copy(from: &mut Client, matching: Option<&str>, to: &mut dyn Sink)
         }
     }
     bar.finish_and_clear();
+    if matching.is_none() {
+        source.decisions()?.into_iter().try_for_each(|command| to.decide(command))?;
+    }
     Ok(outcome)
 }

@@ -1,5 +1,7 @@
 //! `dotted status`, `import`, `backup` and `restore`, as people run them, on real servers.
 
+use std::fs::Permissions;
+use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 
@@ -93,6 +95,28 @@ fn a_backup_of_a_running_node_makes_a_new_cluster_the_same() {
     assert_eq!(empty.client().run("DBSIZE"), "0");
 }
 
+/// The story: a thousand elements went into one command however long they were. No server took it, and with `--replace` the
+/// list that was there had gone by then. Functions and buckets were left behind without a word.
+#[test]
+fn a_backup_brings_back_long_elements_functions_and_buckets() {
+    let data = tempfile::tempdir().unwrap();
+    let [old, new] = ["old", "new"].map(|name| Process::serve(&data.path().join(name), &["--in-memory"]));
+    let (mut from, mut to) = (old.client(), new.client());
+    let long = |n: usize| format!("{n:03}").repeat(350_000);
+    (0..100).for_each(|n| drop(from.call(&["RPUSH", "jobs", &long(n)])));
+    (0..10).for_each(|n| drop(from.call(&["HSET", "pages", &n.to_string(), &long(n)])));
+    from.call(&["FUNCTION", "LOAD", "#!lua name=l\nredis.register_function('f', function() return 7 end)"]);
+    assert_eq!(from.run("DOT.BUCKET SET orders: W 1 STRICT MONOTONIC TIMEOUT 900"), "OK");
+    let file = data.path().join("backup");
+    std::fs::File::create(&file).unwrap().set_permissions(Permissions::from_mode(0o600)).unwrap();
+    said(&dotted(&["backup", file.to_str().unwrap(), "--node", &old.address]));
+    assert_eq!(file.metadata().unwrap().permissions().mode() & 0o777, 0o600);
+    assert_eq!(said(&dotted(&["restore", file.to_str().unwrap(), "--node", &new.address])), "2 keys restored\n");
+    for command in ["LLEN jobs", "LINDEX jobs 57", "HLEN pages", "HGET pages 9", "FCALL f 0", "DOT.BUCKET LIST"] {
+        assert!(to.run(command) == from.run(command), "{command}");
+    }
+}
+
 struct Redis(Child);
 
 impl Drop for Redis {
@@ -169,6 +193,13 @@ fn a_running_redis_is_imported_into_a_cluster() {
     );
     assert!(partly.contains("is over the limit of 16384"), "{partly}");
     assert_eq!(three[0].client().run("EXISTS long0 long49 long"), "2");
+
+    // The story: of a key that was refused in part, the next import said that it was there.
+    (0..1_500).for_each(|n| drop(from.call(&["SADD", "wide", &n.to_string()])));
+    from.call(&["SADD", "wide", &long]);
+    for _ in 0..2 {
+        refused(&dotted(&[&["import", &url, "--matching", "wide"], &to[..]].concat()));
+    }
 
     let wrong = refused(&dotted(&[&["import", &format!("redis://:no@{address}")], &to[..]].concat()));
     assert!(wrong.contains("answers AUTH with: WRONGPASS"), "{wrong}");

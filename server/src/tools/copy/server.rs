@@ -4,9 +4,11 @@ use std::collections::HashSet;
 
 use redis_protocol::resp2::types::OwnedFrame;
 
-use super::{Outcome, SEND_BYTES, Sink, UNFINISHED, key_of, shown};
+use super::{Outcome, PART_BYTES, SEND_BYTES, Sink, UNFINISHED, key_of, shown};
 use crate::error::Error;
-use crate::tools::client::{Client, TRIES, TRY_AGAIN_TIME, Words, is_for_the_moment, number, words};
+use crate::tools::client::{
+    Client, TRIES, TRY_AGAIN_TIME, Words, bytes, is_for_the_moment, items, named, number, words,
+};
 
 /// What becomes of keys that are there already.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -28,6 +30,8 @@ pub(in crate::tools) struct ToServer {
     /// Keys of which something was refused for what it is: too long, say. The first with what was said of it.
     refused: HashSet<Vec<u8>>,
     first_refused: Option<(String, String)>,
+    /// Why the first library or bucket was not taken that was not.
+    undecided: Option<Error>,
 }
 
 impl ToServer {
@@ -40,7 +44,25 @@ impl ToServer {
             to_replace: HashSet::new(),
             refused: HashSet::new(),
             first_refused: None,
+            undecided: None,
         }
+    }
+
+    fn has_bucket(&mut self, prefix: &[u8]) -> Result<bool, Error> {
+        let all = self.client.call(&words([&b"DOT.BUCKET"[..], b"LIST"]))?;
+        Ok(items(&all).iter().any(|bucket| named(bucket, "prefix").map(bytes) == Some(prefix)))
+    }
+
+    fn queue(&mut self, command: Words) -> Result<(), Error> {
+        // What is said of one key goes together, if it is not too much: half of it would look like all.
+        let goes_on =
+            self.waiting.last().is_some_and(|last| key_of(last) == key_of(&command)) && self.bytes < 8 * SEND_BYTES;
+        if (self.bytes >= SEND_BYTES || self.waiting.len() >= 512) && !goes_on {
+            self.send()?;
+        }
+        self.bytes += command.iter().map(Vec::len).sum::<usize>();
+        self.waiting.push(command);
+        Ok(())
     }
 
     fn send(&mut self) -> Result<(), Error> {
@@ -109,7 +131,8 @@ impl ToServer {
         outcome.copied -= self.refused.len() as u64;
         outcome.tell(what);
         let keys = self.refused.len();
-        self.first_refused.map_or(Ok(()), |(key, why)| Err(Error::NotAllTaken { keys, key, why }))
+        let of_keys = self.first_refused.map(|(key, why)| Error::NotAllTaken { keys, key, why });
+        of_keys.or(self.undecided).map_or(Ok(()), Err)
     }
 }
 
@@ -145,6 +168,10 @@ impl Sink for ToServer {
 
     fn note_parts(&mut self, key: &[u8], begins: bool) -> Result<(), Error> {
         self.send()?;
+        // Of what was refused in part there is only a part.
+        if !begins && self.refused.contains(key) {
+            return Ok(());
+        }
         self.client.call(&words([if begins { &b"SADD"[..] } else { b"SREM" }, UNFINISHED, key])).map(drop)
     }
 
@@ -164,16 +191,48 @@ impl Sink for ToServer {
                 }
             }
         }
-        // What is said of one key goes together, if it is not too much: half of it would look like all.
-        let goes_on =
-            self.waiting.last().is_some_and(|last| key_of(last) == key_of(&command)) && self.bytes < 8 * SEND_BYTES;
-        if (self.bytes >= SEND_BYTES || self.waiting.len() >= 512) && !goes_on {
-            self.send()?;
+        in_parts(command).into_iter().try_for_each(|part| self.queue(part))
+    }
+
+    fn decide(&mut self, mut command: Words) -> Result<(), Error> {
+        self.send()?;
+        if self.present != Present::Replaced {
+            if command[0] == b"FUNCTION" {
+                command.retain(|word| word != b"REPLACE");
+            } else if self.has_bucket(command.get(2).map_or(&[], Vec::as_slice))? {
+                return Ok(());
+            }
         }
-        self.bytes += command.iter().map(Vec::len).sum::<usize>();
-        self.waiting.push(command);
+        match self.client.call(&command) {
+            Err(Error::Answer { why, .. }) if why.ends_with("already exists") => {}
+            // The others may be taken.
+            Err(refused @ Error::Answer { .. }) => drop(self.undecided.get_or_insert(refused)),
+            answer => drop(answer?),
+        }
         Ok(())
     }
+}
+
+/// A command that adds members, fields or elements, as several if it is long: a server takes only so much at once.
+fn in_parts(mut command: Words) -> Vec<Words> {
+    let words_of_one = match command[0].as_slice() {
+        _ if command.iter().map(Vec::len).sum::<usize>() <= PART_BYTES => return vec![command],
+        b"HSET" | b"ZADD" => 2,
+        b"SADD" | b"RPUSH" => 1,
+        _ => return vec![command],
+    };
+    let (mut parts, mut bytes) = (Vec::<Words>::new(), PART_BYTES);
+    for (at, word) in command.split_off(2).into_iter().enumerate() {
+        if bytes >= PART_BYTES && at % words_of_one == 0 {
+            parts.push(command.clone());
+            bytes = 0;
+        }
+        bytes += word.len();
+        if let Some(part) = parts.last_mut() {
+            part.push(word);
+        }
+    }
+    parts
 }
 
 /// Does it come to the same if it is carried out twice?

@@ -4,7 +4,7 @@ use std::collections::HashSet;
 
 use redis_protocol::resp2::types::OwnedFrame;
 
-use super::{Outcome, Sink};
+use super::{Outcome, PART_BYTES, Sink};
 use crate::error::Error;
 use crate::node::wall_ms;
 use crate::tools::client::{Client, Words, bytes, items, named, number, text, words};
@@ -63,6 +63,32 @@ impl Source<'_> {
             outcome.copied += 1;
         }
         Ok(())
+    }
+
+    /// What it has beside keys, as commands that make it: libraries of functions, and the settings of buckets.
+    pub(super) fn decisions(&mut self) -> Result<Vec<Words>, Error> {
+        let asked = [words([&b"FUNCTION"[..], b"LIST", b"WITHCODE"]), words([&b"DOT.BUCKET"[..], b"LIST"])];
+        let answers = self.from.ask_each(&asked)?;
+        for (command, answer) in asked.iter().zip(&answers) {
+            // A server that does not know the command has none.
+            if let OwnedFrame::Error(why) = answer
+                && why.starts_with("NOPERM ")
+            {
+                eprintln!("dotted: not copied: {}", self.from.refused(&command[0], why));
+            }
+        }
+        let libraries = items(&answers[0]).iter().filter_map(|library| named(library, "library_code"));
+        let libraries = libraries.map(|code| words([&b"FUNCTION"[..], b"LOAD", b"REPLACE", bytes(code)]));
+        let buckets = items(&answers[1]).iter().filter_map(|bucket| {
+            let mut command = words([&b"DOT.BUCKET"[..], b"SET", bytes(named(bucket, "prefix")?)]);
+            for [name, value] in items(named(bucket, "settings")?).as_chunks().0 {
+                let is_switch = [&b"STRICT"[..], b"SLOPPY", b"MONOTONIC"].contains(&bytes(name));
+                command.push(bytes(name).to_vec());
+                command.extend((!is_switch).then(|| number(value).to_string().into_bytes()));
+            }
+            Some(command)
+        });
+        Ok(libraries.chain(buckets).collect())
     }
 
     /// What these keys are, but for those that have gone since they were listed, or cannot be copied.
@@ -163,10 +189,10 @@ impl Source<'_> {
         loop {
             let page = self.from.call(&words([scan, key, &cursor, b"COUNT", PAGE_ITEMS]))?;
             let [next, found] = items(&page) else { return Ok(is_in_parts) };
-            if bytes(next) != b"0" && !std::mem::replace(&mut is_in_parts, true) {
+            let mut parts: Vec<&[u8]> = items(found).iter().map(bytes).collect();
+            if (bytes(next) != b"0" || is_long(&parts)) && !std::mem::replace(&mut is_in_parts, true) {
                 to.note_parts(key, true)?;
             }
-            let mut parts: Vec<&[u8]> = items(found).iter().map(bytes).collect();
             if put == b"ZADD" {
                 // A scan shows a member before its score, which is written before it.
                 parts.chunks_exact_mut(2).for_each(|pair| pair.swap(0, 1));
@@ -186,14 +212,15 @@ impl Source<'_> {
             let (first, last) = ((page * 1_000).to_string(), (page * 1_000 + 999).to_string());
             let found = self.from.call(&words([&b"LRANGE"[..], key, first.as_bytes(), last.as_bytes()]))?;
             let elements: Vec<&[u8]> = items(&found).iter().map(bytes).collect();
-            if page == 0 && elements.len() == 1_000 {
+            let is_in_parts = page > 0 || elements.len() == 1_000 || is_long(&elements);
+            if page == 0 && is_in_parts {
                 to.note_parts(key, true)?;
             }
             if !elements.is_empty() {
                 to.put(words([&b"RPUSH"[..], key].into_iter().chain(elements.iter().copied())))?;
             }
             if elements.len() < 1_000 {
-                return Ok(page > 0);
+                return Ok(is_in_parts);
             }
         }
         Ok(true)
@@ -246,6 +273,11 @@ impl Source<'_> {
         }
         Ok(())
     }
+}
+
+/// Are these more than go in one command?
+fn is_long(words: &[&[u8]]) -> bool {
+    words.iter().map(|word| word.len()).sum::<usize>() > PART_BYTES
 }
 
 /// Keys with siblings, if the server is one that keeps them.
