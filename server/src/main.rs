@@ -103,7 +103,7 @@ enum Task {
     /// Send a node as much as it takes, and show how much that is and how long answers take.
     #[command(after_help = BENCH)]
     Bench(BenchOptions),
-    /// Copy the keys of a running Redis, or of another cluster, into this one.
+    /// Copy the keys of a Redis, running or as its files, or of another cluster, into this one.
     Import(Box<ImportOptions>),
     /// Write the keys of a running node's cluster into a file.
     Backup(BackupOptions),

@@ -65,9 +65,6 @@ impl FromStr for Address {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        if text.ends_with(".rdb") || text.ends_with(".aof") {
-            return Err(format!("{text} is a file: start a redis-server on it, and name that one's address"));
-        }
         let (rest, trust) = match text.strip_prefix("rediss://") {
             Some(rest) => (rest, Some(Trust::default())),
             None => (text.strip_prefix("redis://").unwrap_or(text), None),

@@ -1,6 +1,7 @@
 //! `dotted import`: keys of another server, as commands that make them.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
+use std::str::FromStr;
 
 use clap::Args;
 use redis_protocol::resp2::types::OwnedFrame;
@@ -8,13 +9,18 @@ use redis_protocol::resp2::types::OwnedFrame;
 use crate::error::Error;
 use crate::tools::client::{Address, Client, ServerOptions, text, words};
 use crate::tools::copy::{Present, ToServer, copy};
+use crate::tools::dump_file;
 use crate::tools::tls::Trust;
 
 /// The flags of `dotted import`.
 #[derive(Args, Clone, Debug)]
 pub struct ImportOptions {
     /// Where the keys are: a Redis, or another Dotted. HOST:PORT, or redis://user:password@host:port; rediss:// by TLS.
-    pub from: Address,
+    /// Or its files, which an installed redis-server then reads: a dump.rdb, an appendonly.aof, an appendonlydir.
+    pub from: Origin,
+    /// Which database of the files.
+    #[arg(long, default_value_t = 0, value_name = "NUMBER")]
+    database: u32,
     /// The authority that vouches for that server, where it is another than --tls-ca (PEM).
     #[arg(long, value_name = "FILE")]
     from_tls_ca: Option<PathBuf>,
@@ -37,21 +43,53 @@ pub struct ImportOptions {
     replace: bool,
 }
 
-/// Copies keys of one server to another.
+/// Where keys are imported from.
+#[derive(Clone, Debug)]
+pub enum Origin {
+    /// A running server.
+    Server(Address),
+    /// The files of a Redis.
+    Files(PathBuf),
+}
+
+impl FromStr for Origin {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        let is_folder = Path::new(text).is_dir() && (text.contains('/') || text.starts_with("appendonly"));
+        if is_folder || text.starts_with(['/', '.']) || text.ends_with(".rdb") || text.ends_with(".aof") {
+            return Ok(Self::Files(text.into()));
+        }
+        text.parse().map(Self::Server)
+    }
+}
+
+/// Copies keys of a server, or of its files, to another.
 ///
 /// # Errors
-/// [`Error::Unreachable`], [`Error::Answer`]; [`Error::NotAllTaken`] once all others are copied.
+/// [`Error::Unreachable`], [`Error::Answer`], [`Error::File`], [`Error::Setting`]; [`Error::NotAllTaken`] once all others are copied.
 pub fn import(options: &ImportOptions) -> Result<(), Error> {
+    match &options.from {
+        Origin::Server(address) if options.database == 0 => import_from(address, options),
+        Origin::Server(address) => {
+            let why = format!("--database is for files: write /{} behind the address", options.database);
+            Err(Error::Setting(address.to_string(), why))
+        }
+        Origin::Files(path) => import_from(&dump_file::load(path, options.database)?.address, options),
+    }
+}
+
+fn import_from(address: &Address, options: &ImportOptions) -> Result<(), Error> {
     let (ca, name) = (options.from_tls_ca.clone(), options.from_tls_name.clone());
     // What is said of the other end holds for this one too, if it is by TLS.
-    let shared = if options.from.is_by_tls() { options.to.trust.clone() } else { Trust::default() };
+    let shared = if address.is_by_tls() { options.to.trust.clone() } else { Trust::default() };
     let (own_certificate, own_key) = match &options.from_tls_cert {
         Some(certificate) => (Some(certificate.clone()), options.from_tls_key.clone()),
         None => (shared.tls_cert.clone(), shared.tls_key.clone()),
     };
     let ca = ca.or_else(|| shared.tls_ca.clone());
     let trust = Trust { tls_ca: ca, tls_name: name, tls_cert: own_certificate, tls_key: own_key };
-    let mut from = Client::connect(&options.from.clone().trusting(&trust)?)?;
+    let mut from = Client::connect(&address.clone().trusting(&trust)?)?;
     let mut client = options.to.connect()?;
     let origin = cluster_of(&mut from);
     if origin.is_some()
@@ -59,17 +97,16 @@ pub fn import(options: &ImportOptions) -> Result<(), Error> {
         && (is_member(&mut from, &mut client) || is_member(&mut client, &mut from))
     {
         let why = "it is of the cluster the keys are to go to, and has them already".to_owned();
-        return Err(Error::Setting(options.from.to_string(), why));
+        return Err(Error::Setting(address.to_string(), why));
     }
     let mut to = ToServer::new(client, if options.replace { Present::Replaced } else { Present::Left });
     let outcome = copy(&mut from, options.matching.as_deref(), &mut to)?;
-    say_what_else_there_is(&mut from, options);
+    say_what_else_there_is(&mut from, address, &options.from);
     let others = other_masters(&mut from, origin.is_some());
     if !others.is_empty() {
         let others = others.join(", ");
         eprintln!(
-            "dotted: {} is one master of a Redis Cluster, and others have keys as well: import them from {others}",
-            options.from
+            "dotted: {address} is one master of a Redis Cluster, and others have keys as well: import them from {others}"
         );
     }
     to.finish(outcome, "imported")
@@ -107,15 +144,16 @@ fn other_masters(from: &mut Client, is_dotted: bool) -> Vec<String> {
 }
 
 /// Here there is one database, and a Redis may have several.
-fn say_what_else_there_is(from: &mut Client, options: &ImportOptions) {
+fn say_what_else_there_is(from: &mut Client, address: &Address, origin: &Origin) {
     // Whoever may not ask for it has what he has asked for.
     let Ok(keyspace) = from.call(&words([&b"INFO"[..], b"keyspace"])) else { return };
     let keyspace = text(&keyspace);
     let databases = keyspace.lines().filter_map(|line| line.strip_prefix("db")?.split_once(':'));
-    for (number, _) in databases.filter(|(number, _)| number.parse() != Ok(options.from.database)) {
-        eprintln!(
-            "dotted: database {number} of {} has keys as well: import them with /{number} behind its address",
-            options.from
-        );
+    for (number, _) in databases.filter(|(number, _)| number.parse() != Ok(address.database)) {
+        let (place, how) = match origin {
+            Origin::Server(_) => (address.to_string(), format!("/{number} behind its address")),
+            Origin::Files(path) => (path.display().to_string(), format!("--database {number}")),
+        };
+        eprintln!("dotted: database {number} of {place} has keys as well: import them with {how}");
     }
 }

@@ -5,7 +5,7 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 
-use crate::support::{Client, Process, dotted, refused, said, three_nodes};
+use crate::support::{Client, Process, dotted, refused, request, said, three_nodes};
 
 /// Keys of every type, some of more than a page.
 fn fill(client: &mut Client) {
@@ -205,6 +205,40 @@ fn a_running_redis_is_imported_into_a_cluster() {
     assert!(wrong.contains("answers AUTH with: WRONGPASS"), "{wrong}");
     let nobody = refused(&dotted(&["import", "127.0.0.1:1"]));
     assert!(nobody.contains("no server answers at 127.0.0.1:1"), "{nobody}");
+}
+
+#[test]
+fn the_files_of_a_redis_are_imported_and_stay_as_they_are() {
+    let data = tempfile::tempdir().unwrap();
+    let Some((redis, address)) = redis(data.path()) else { return };
+    let mut from = Client::connect(&address);
+    from.call(&["AUTH", "pass word"]);
+    from.run("CONFIG SET appendonly yes");
+    from.until("INFO persistence", |info| info.contains("aof_rewrite_in_progress:0"));
+    for command in ["SET k v EX 1000", "RPUSH q a b", "SELECT 3", "SET other w", "SAVE"] {
+        from.run(command);
+    }
+    drop(redis);
+    let old_log = [request(&["SET", "k", "v", "EX", "1000"]), request(&["RPUSH", "q", "a", "b"])].concat();
+    std::fs::write(data.path().join("old.aof"), &old_log).unwrap();
+    std::fs::write(data.path().join("broken.rdb"), "REDIS0010 and no more").unwrap();
+    let node = Process::serve(&data.path().join("node"), &["--in-memory"]);
+    let import = |name: &str, more: &[&str]| {
+        dotted(&[&["import", data.path().join(name).to_str().unwrap(), "--node", &node.address], more].concat())
+    };
+    let mut client = node.client();
+    for name in ["dump.rdb", "appendonlydir", "old.aof"] {
+        assert_eq!(said(&import(name, &[])), "2 keys imported\n", "{name}");
+        assert_eq!(client.run("LRANGE q 0 -1"), "a\nb");
+        assert!(client.run("TTL k").parse::<i64>().unwrap() > 900);
+        client.run("FLUSHALL");
+    }
+    assert_eq!(std::fs::read(data.path().join("old.aof")).unwrap(), old_log);
+    said(&import("dump.rdb", &["--database", "3"]));
+    assert_eq!(client.run("KEYS *"), "other");
+    assert!(refused(&import("broken.rdb", &[])).contains("redis-server does not read it"));
+    assert!(refused(&import("absent.rdb", &[])).contains("cannot be read"));
+    assert!(refused(&import(".", &[])).contains("no .manifest"));
 }
 
 #[test]

@@ -1,0 +1,126 @@
+//! The files of a Redis (RDB, AOF) as a server to import from: a redis-server is started on them, which knows every
+//! version of their formats. The files themselves are not changed.
+
+use std::fs::{File, Permissions};
+use std::io::{ErrorKind, Write as _};
+use std::net::TcpListener;
+use std::os::unix::fs::PermissionsExt as _;
+use std::path::Path;
+use std::process::{Child, Command, Stdio};
+use std::time::Duration;
+
+use tempfile::TempDir;
+
+use crate::error::Error;
+use crate::tools::client::{Address, Client, words};
+use crate::tools::progress::bar;
+
+/// The programs that read such files.
+const READERS: [&str; 2] = ["redis-server", "valkey-server"];
+/// Waits for the end of its input, which comes with that of this process.
+const KEEPER: &str = r#"trap '' INT HUP TERM; read -r _; kill -9 "$0"; rm -rf "$1""#;
+/// A log is a list of commands, and may be anybody's: none of these is carried out.
+const BARRED: [&str; 5] = ["MODULE", "CONFIG", "DEBUG", "REPLICAOF", "SLAVEOF"];
+/// How often it is asked whether it has read them.
+const ASK_TIME: Duration = Duration::from_millis(50);
+/// So many of the last lines of its log say why it has not.
+const LOG_LINES: usize = 3;
+
+/// A server that has read the files; it ends with this value.
+pub(super) struct Loaded {
+    pub(super) address: Address,
+    reader: Child,
+    /// Ends the reader, and removes its folder, should this process be killed.
+    keeper: Option<Child>,
+    folder: TempDir,
+}
+
+impl Drop for Loaded {
+    fn drop(&mut self) {
+        for process in self.keeper.iter_mut().chain([&mut self.reader]) {
+            // It may have ended by itself.
+            let _ = process.kill();
+            let _ = process.wait();
+        }
+    }
+}
+
+/// Has a `dump.rdb`, an `appendonly.aof` or an `appendonlydir` read.
+///
+/// # Errors
+/// [`Error::File`]; [`Error::Setting`] if there is no program to read it, or with what that one says.
+pub(super) fn load(path: &Path, database: u32) -> Result<Loaded, Error> {
+    let failed = |why| Error::File(path.to_owned(), why);
+    let refused = |why: String| Error::Setting(path.display().to_string(), why);
+    let folder = tempfile::Builder::new().permissions(Permissions::from_mode(0o700)).tempdir().map_err(failed)?;
+    let files = lay_out(path, folder.path()).map_err(failed)?;
+    let port = TcpListener::bind("127.0.0.1:0").and_then(|free| free.local_addr()).map_err(failed)?.port();
+    let password = uuid::Uuid::new_v4().simple();
+    let address = format!("redis://:{password}@127.0.0.1:{port}/{database}").parse().map_err(refused)?;
+    let start = |program| {
+        let log = File::create(folder.path().join("log"))?;
+        let mut command = Command::new(program);
+        command.arg("-").current_dir(folder.path()).stdin(Stdio::piped()).stderr(log.try_clone()?).stdout(log).spawn()
+    };
+    let started =
+        READERS.into_iter().map(start).find(|it| !matches!(it, Err(why) if why.kind() == ErrorKind::NotFound));
+    let missing = || refused("it is read by redis-server or valkey-server, and neither is installed here".to_owned());
+    let mut loaded = Loaded { address, reader: started.ok_or_else(missing)?.map_err(failed)?, keeper: None, folder };
+    let mut keeper = Command::new("sh");
+    keeper.args(["-c", KEEPER, &loaded.reader.id().to_string()]).arg(loaded.folder.path());
+    loaded.keeper = keeper.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::null()).spawn().ok();
+    let barred = BARRED.map(|command| format!("rename-command {command} \"\"\n")).concat();
+    // Not on its command line, where others see the password.
+    if let Some(mut settings) = loaded.reader.stdin.take() {
+        writeln!(settings, "bind 127.0.0.1\nport {port}\nrequirepass {password}\nsave \"\"\n{barred}{files}")
+            .map_err(failed)?;
+    }
+    let bar = bar(1, "the file is being read, {elapsed}");
+    while Client::connect(&loaded.address)
+        .and_then(|mut client| client.call(&words([&b"DBSIZE"[..]])))
+        .is_err_and(|why| is_early(&why))
+    {
+        if loaded.reader.try_wait().map_err(failed)?.is_some() {
+            let log = std::fs::read_to_string(loaded.folder.path().join("log")).unwrap_or_default();
+            let last: Vec<&str> = log.lines().skip(log.lines().count().saturating_sub(LOG_LINES)).collect();
+            return Err(refused(format!("redis-server does not read it:\n{}", last.join("\n"))));
+        }
+        std::thread::sleep(ASK_TIME);
+    }
+    bar.finish_and_clear();
+    Ok(loaded)
+}
+
+/// Does the server not listen yet, or read still?
+fn is_early(why: &Error) -> bool {
+    matches!(why, Error::Unreachable(..)) || matches!(why, Error::Answer { why, .. } if why.starts_with("LOADING "))
+}
+
+/// Puts the files where a server looks for them, and gives its settings for that. A log is copied: a server mends it, and
+/// writes on.
+fn lay_out(path: &Path, folder: &Path) -> std::io::Result<String> {
+    if path.extension().is_some_and(|ending| ending == "rdb") {
+        std::os::unix::fs::symlink(path.canonicalize()?, folder.join("dump.rdb"))?;
+        return Ok("appendonly no".to_owned());
+    }
+    if !path.is_dir() {
+        copy(path, &folder.join("appendonly.aof"))?;
+        return Ok("appendonly yes".to_owned());
+    }
+    let copies = folder.join("appendonlydir");
+    std::fs::create_dir(&copies)?;
+    let names = std::fs::read_dir(path)?.map(|entry| Ok(entry?.file_name().to_string_lossy().into_owned()));
+    let names = names.collect::<std::io::Result<Vec<String>>>()?;
+    let no_log = || std::io::Error::other("there is no .manifest in it: name a dump.rdb, or Redis' appendonlydir");
+    let log = names.iter().find_map(|name| name.strip_suffix(".manifest")).ok_or_else(no_log)?;
+    for name in names.iter().filter(|name| name.starts_with(log)) {
+        copy(&path.join(name), &copies.join(name))?;
+    }
+    // A server that knows no such folders refuses this, and does not begin with nothing.
+    Ok(format!("appendonly yes\nappenddirname appendonlydir\nappendfilename {log:?}"))
+}
+
+/// A copy that may be written to, though the file may not.
+fn copy(from: &Path, to: &Path) -> std::io::Result<()> {
+    std::io::copy(&mut File::open(from)?, &mut File::create(to)?).map(drop)
+}
