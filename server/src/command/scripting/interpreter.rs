@@ -31,6 +31,8 @@ pub(super) const UNPACKED: i64 = 4_096;
 const STACK_SLOTS: i64 = 8_000;
 /// How many arguments a function of the server takes, for the same reason.
 const ARGUMENTS: i64 = 6_000;
+/// How many functions a library has: each takes such a slot as well.
+const FUNCTIONS: usize = 1_000;
 /// What every script starts with.
 const PRELUDE: &str = include_str!("prelude.lua");
 
@@ -259,7 +261,7 @@ fn run(
     script.set_environment(environment)?;
     let (keys, failed) = (RefCell::new(keys), RefCell::new(store_failed));
     let carry_out_one = |(list, count): (Table, usize)| -> mlua::Result<Reply> {
-        let list = (1..=count).map(|at| argument(&list.raw_get(at)?)).collect::<mlua::Result<Vec<ByteString>>>()?;
+        let list = arguments(&list, count)?;
         if list.is_empty() {
             return Err(mlua::Error::runtime("Please specify at least one argument for this redis lib call"));
         }
@@ -339,6 +341,9 @@ fn register(lua: &Lua, source: &[u8], environment: &Table) -> mlua::Result<Regis
         let mut known = known.borrow_mut();
         if known.iter().any(|(other, _)| other.name == function.name) {
             return Err(mlua::Error::runtime("Function already exists in the library"));
+        }
+        if known.len() >= FUNCTIONS {
+            return Err(mlua::Error::runtime(format!("a library has up to {FUNCTIONS} functions")));
         }
         known.push((function, callback));
         Ok(())
@@ -481,8 +486,8 @@ fn environment(lua: &Lua, named: &[&[u8]], others: &[&[u8]]) -> mlua::Result<Tab
     }
     redis.raw_set("replicate_commands", lua.create_function(|_, ()| Ok(true))?)?;
     lua.set_app_data(Protocol::Resp2);
-    let speak = |lua: &Lua, versions: Variadic<Value>| match versions.as_slice() {
-        [version] => {
+    let speak = |lua: &Lua, versions: (Option<Value>, Option<Value>)| match &versions {
+        (Some(version), None) => {
             let chosen = match version {
                 Value::Integer(version) => Protocol::from_version(*version),
                 Value::Number(version) => Protocol::from_version(*version as i64),
@@ -574,6 +579,22 @@ fn error_text(why: &mlua::Error, Script { source, function, .. }: &Script<'_>) -
 }
 
 /// An argument of a command.
+/// What a script gives a command. It may name one long text thousands of times.
+fn arguments(list: &Table, count: usize) -> mlua::Result<Vec<ByteString>> {
+    let mut bytes = 0;
+    let each = (1..=count).map(|at| {
+        let one = argument(&list.raw_get(at)?)?;
+        bytes += one.0.len();
+        if bytes > MEMORY_BYTES {
+            return Err(mlua::Error::runtime(format!(
+                "the arguments of a command have up to {MEMORY_BYTES} bytes here"
+            )));
+        }
+        Ok(one)
+    });
+    each.collect()
+}
+
 fn argument(value: &Value) -> mlua::Result<ByteString> {
     match value {
         Value::String(text) => Ok(ByteString(text.as_bytes().to_vec())),

@@ -242,3 +242,18 @@ fn sort_looks_at_keys_of_other_slots_in_a_transaction_too() {
     assert_eq!(client.run("EXEC"), "10\n3\n20\n2\n30\n1\n30");
     assert!(client.run("EVAL return(redis.call('SORT',KEYS[1],'BY','w*')) 1 ids").starts_with("CROSSSLOT"));
 }
+
+/// The story: each of these ended the process. Two took more slots than the interpreter has, one a hundred gigabytes.
+#[test]
+fn scripts_that_hand_the_server_thousands_of_things_are_refused() {
+    let (node, _data) = alone();
+    let mut client = node.client();
+    client.run("CONFIG SET lua-time-limit 20000");
+    let many = "local t={} for i=1,7990 do t[i]='x'..i end redis.setresp('a','b','c','d','e','f','g','h',unpack(t))";
+    assert!(client.call(&["EVAL", many, "0"]).contains("requires one argument"));
+    let long = "local s,t=('x'):rep(2^24),{} for i=1,7000 do t[i]=s end return redis.call('SADD',KEYS[1],unpack(t))";
+    assert!(client.call(&["EVAL", long, "1", "k"]).contains("the arguments of a command have up to"));
+    let library = "#!lua name=many\nfor i=1,9000 do redis.register_function('f'..i,function() end) end";
+    assert!(client.call(&["FUNCTION", "LOAD", library]).contains("up to 1000 functions"));
+    assert_eq!(client.run("PING"), "PONG");
+}
