@@ -25,7 +25,7 @@ use crate::quorum::{Medium, Part};
 use crate::record;
 use crate::store::{Batch, BatchSeq, Edits, Store, StoreError, Txn};
 use coordinate::{Bringing, Hedges, InPlace, Parked, Pending, Share};
-pub use coordinate::{HedgeCount, Scales};
+pub use coordinate::{HedgeCount, Scales, Weight};
 use endings::Endings;
 use formers::Formers;
 pub use interface::{

@@ -70,7 +70,7 @@ pub use cluster::{BEAT_MS, Cluster, ClusterAction, Gossip, SILENCE_MS};
 pub use context::{Context, MAX_RUN_EVENTS};
 pub use core::{
     Action, Contents, Core, Durability, Event, HedgeCount, LAST_WORDS_MS, MergeReport, Now, Repeats, RequestId, Scales,
-    Settings, Standing, TICK_MS,
+    Settings, Standing, TICK_MS, Weight,
 };
 pub use decisions::{
     Decisions, MAX_DECISION_BYTES, MAX_DECISION_NAME_BYTES, MAX_DECISIONS, MAX_DECISIONS_BYTES, Undecided,

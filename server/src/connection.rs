@@ -245,6 +245,8 @@ impl Drop for Connection {
         if let Some(task) = self.outbox.waiting.take() {
             task.abort();
         }
+        // Commands that are under way keep the outbox.
+        self.outbox.ready.take();
     }
 }
 
@@ -319,8 +321,7 @@ impl Connection {
             self.count_buffers(out.len());
             if !out.is_empty() {
                 self.node.stats.give_bytes(out.len());
-                stream.write_all(&out).await?;
-                stream.flush().await?;
+                self.write(&mut stream, &out).await?;
             }
             drop(out);
             // What was answered while this was written is still to go.
@@ -368,6 +369,28 @@ impl Connection {
                 () = self.outbox.news() => {}
                 () = self.worker.crowd().room(), if is_crowded => {}
                 () = &mut drain, if !self.draining => self.draining = true,
+            }
+        }
+    }
+
+    /// Writes replies. Those that come meanwhile count as they come: the client may never take these.
+    async fn write(&mut self, stream: &mut impl Connected, out: &[u8]) -> std::io::Result<()> {
+        let mut writing = pin!(async {
+            stream.write_all(out).await?;
+            stream.flush().await
+        });
+        let mut has_news = false;
+        loop {
+            tokio::select! {
+                biased;
+                written = &mut writing => {
+                    self.outbox.has_news.set(has_news || self.outbox.has_news.get());
+                    return written;
+                }
+                () = self.outbox.news() => {
+                    has_news = self.outbox.has_news.replace(false);
+                    self.count_buffers(out.len());
+                }
             }
         }
     }

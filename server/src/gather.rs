@@ -168,7 +168,8 @@ pub struct Begun {
 impl Begun {
     fn end(&self, replies: &[Reply], node: &Node) {
         self.note(replies, node);
-        self.outbox.fill(self.slot, self.protocol, if self.is_heard { replies } else { &[] });
+        let is_heard = self.is_heard && !self.client.has_left();
+        self.outbox.fill(self.slot, self.protocol, if is_heard { replies } else { &[] });
     }
 
     /// Notes how long it took, and whether it failed.

@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 
 use replica::{
     Action, Actor, Answer, Core, Event, Failure, Incarnation, Message, NodeId, Now, Operation, PARTITIONS, PartitionId,
-    Repeats, Request, RequestId, Settings, TICK_MS, Write,
+    Repeats, Request, RequestId, Settings, TICK_MS, Weight, Write,
 };
 use tokio::net::TcpStream;
 use tokio::sync::mpsc::UnboundedReceiver;
@@ -79,6 +79,8 @@ pub enum ToWorker {
         id: RequestId,
         /// What came of it.
         answer: Answer,
+        /// What it holds until it is taken.
+        weight: Weight,
     },
     /// A new connection, by TLS or not, and its place.
     Accept(std::net::TcpStream, Option<TlsAcceptor>, Seat),
@@ -171,7 +173,7 @@ pub struct Worker {
     /// What the clock on the wall said at some moment of late.
     wall: (Instant, Duration),
     actions: Vec<Action>,
-    answered: VecDeque<(Waiter, Answer)>,
+    answered: VecDeque<(Rc<Gather>, usize, Answer)>,
     settling: bool,
     /// What other nodes have sent in this turn, and all that came while the disk is behind.
     owed: Vec<Owed>,
@@ -254,11 +256,7 @@ impl Worker {
                     self.disk.stage(batch);
                 }
                 Action::Send(to, message) => self.node.peers.send(to, &PeerFrame::Core(Box::new(message))),
-                Action::Answer(id, answer) => {
-                    if let Some(waiter) = self.waiters.remove(&id) {
-                        self.answered.push_back((waiter, answer));
-                    }
-                }
+                Action::Answer(id, answer) => self.answer(id, answer),
                 Action::Merged(report) => self.node.publish_merge(&report),
                 Action::Filled(partition, placement) => self.node.holdings.is_filled(partition, placement),
                 Action::Dropped(partition) => self.node.holdings.is_dropped(partition),
@@ -283,6 +281,20 @@ impl Worker {
             }
         }
         self.actions = actions;
+    }
+
+    /// An answer is there. Those for a connection here are handed out when nothing of the worker is borrowed.
+    fn answer(&mut self, id: RequestId, answer: Answer) {
+        match self.waiters.remove(&id) {
+            Some(Waiter::Here(gather, place)) => self.answered.push_back((gather, place, answer)),
+            // Whoever waited may be gone.
+            Some(Waiter::Outside(waits)) => drop(waits.send(answer)),
+            Some(Waiter::Worker(worker, id)) => {
+                let weight = self.node.scales.weigh_answer(&answer);
+                self.node.tell(worker, ToWorker::Answered { id, answer, weight });
+            }
+            None => {}
+        }
     }
 
     /// How much waits for the disk, if that is too much.
@@ -337,13 +349,13 @@ impl Worker {
         self.next_id += 1;
         let id = RequestId(self.next_id);
         let owner = worker_of(request.partition, self.node.workers());
+        self.waiters.insert(id, waiter);
         if owner == self.index
             && matches!(request.operation, Operation::Write(_))
             && let Some(backlog_bytes) = self.is_busy()
         {
-            return self.answered.push_back((waiter, Answer::Failed(Failure::Busy { backlog_bytes })));
+            return self.answer(id, Answer::Failed(Failure::Busy { backlog_bytes }));
         }
-        self.waiters.insert(id, waiter);
         if owner != self.index {
             return self.node.tell(owner, ToWorker::Ask { request, worker: self.index, id, client });
         }
@@ -419,13 +431,8 @@ impl WorkerRef {
         }
         self.1.holds(self.0.borrow().node.scales.bytes());
         loop {
-            let Some((waiter, answer)) = self.0.borrow_mut().answered.pop_front() else { break };
-            match waiter {
-                Waiter::Here(gather, place) => gather.accept(place, answer, self),
-                // Whoever waited may be gone.
-                Waiter::Outside(waits) => drop(waits.send(answer)),
-                Waiter::Worker(worker, id) => self.0.borrow().node.tell(worker, ToWorker::Answered { id, answer }),
-            }
+            let Some((gather, place, answer)) = self.0.borrow_mut().answered.pop_front() else { break };
+            gather.accept(place, answer, self);
         }
         let worker = &mut *self.0.borrow_mut();
         worker.answered.shrink_to(TURN_MESSAGES);
@@ -478,10 +485,14 @@ impl WorkerRef {
             ToWorker::AskFromOutside { request, waits } => {
                 self.0.borrow_mut().ask(request, Waiter::Outside(waits), None)
             }
-            ToWorker::Answered { id, answer } => {
+            ToWorker::Answered { id, answer, weight } => {
                 let worker = &mut *self.0.borrow_mut();
-                if let Some(waiter) = worker.waiters.remove(&id) {
-                    worker.answered.push_back((waiter, answer));
+                worker.answer(id, answer);
+                let was_full = worker.node.scales.bytes() >= HELD_BYTES;
+                drop(weight);
+                if was_full {
+                    // What was put off may begin.
+                    worker.node.tell_all(&Event::Due);
                 }
             }
             ToWorker::Accept(stream, tls, seat) => {

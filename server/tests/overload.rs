@@ -182,3 +182,23 @@ fn what_a_client_has_the_node_keep_is_among_what_it_has_in_buffers() {
         assert!((50..400).contains(&kept), "{command}: {kept}");
     }
 }
+
+/// The story: one worker read a long value a thousand times for the connections of another, whose clients took nothing. What
+/// came while a reply was being written was not counted, and the node grew by three gigabytes.
+#[test]
+fn replies_of_another_worker_count_as_they_come() {
+    let data = tempfile::tempdir().expect("a directory");
+    let node = Process::serve(data.path(), &["--workers", "2", "--in-memory", "--maxmemory-clients", "100000000"]);
+    let mut watcher = node.client();
+    assert_eq!(watcher.call(&["SET", "k", &"x".repeat(4 << 20)]), "OK");
+    let mut readers: Vec<_> = (0..10).map(|_| node.client()).collect();
+    for reader in &mut readers {
+        reader.run("PING");
+        reader.send(&request(&["GET", "k"]).repeat(1_000));
+    }
+    std::thread::sleep(std::time::Duration::from_secs(3));
+    let status = std::fs::read_to_string(format!("/proc/{}/status", watcher.info("process_id"))).expect("Linux tells");
+    let most_kb =
+        status.lines().find_map(|line| line.strip_prefix("VmHWM:")?.trim().strip_suffix(" kB")?.parse::<u64>().ok());
+    assert!(most_kb.is_some_and(|kb| kb < 1_200_000), "{most_kb:?}");
+}

@@ -26,8 +26,7 @@ pub(super) use in_place::InPlace;
 use read::Reading;
 use route::in_time_left;
 pub(super) use session::{Bringing, Parked};
-pub use weight::Scales;
-use weight::Weight;
+pub use weight::{Scales, Weight};
 
 /// A request that waits for other nodes.
 #[derive(Debug)]
