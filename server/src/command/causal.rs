@@ -188,16 +188,24 @@ fn shown_member(cell: CellId, found: &Found) -> CellId {
     }
 }
 
-/// The siblings of a cell under their context.
+/// The siblings of a cell under their context; and the types of its key, if it has several at once.
 pub(super) fn seen(found: &Found, key: &[u8], cell: &CellId, node: &Node) -> Reply {
-    let Some(state) = found.cell(cell) else {
-        let named = if cell.kind == CellKind::Value { found.kind } else { None };
-        return match named {
-            Some(kind) if kind != CellKind::Value => Reply::wrong_type(),
-            _ => answer(Reply::Null, Vec::new()),
-        };
+    let mut seen = match (found.cell(cell), found.kind) {
+        (Some(state), _) => answer(node.seals.seal(&Observed::of(state), key, cell), siblings(&state.live, cell, node)),
+        (None, Some(kind)) if cell.kind == CellKind::Value && kind != CellKind::Value => Reply::wrong_type(),
+        (None, _) => answer(Reply::Null, Vec::new()),
     };
-    answer(node.seals.seal(&Observed::of(state), key, cell), siblings(&state.live, cell, node))
+    if found.kinds_present > 1 {
+        let types: Vec<&str> = found.kinds().map(type_name).collect();
+        match &mut seen {
+            Reply::Map(pairs) => {
+                pairs.push((Reply::copied(b"types"), Reply::array(types.into_iter().map(str::to_owned))))
+            }
+            Reply::Error(why) => *why += &format!(": it was written as {} at once", types.join(" and ")),
+            _ => {}
+        }
+    }
+    seen
 }
 
 fn answer(context: Reply, siblings: Vec<Reply>) -> Reply {

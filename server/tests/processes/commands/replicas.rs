@@ -296,6 +296,8 @@ fn of_types_that_were_written_at_once_either_can_be_kept() {
         let has_all = |told: &str| told.matches("field f").count() == 3 && told.matches("member y").count() == 3;
         at_b.until(&format!("DOT.EXPLAIN {key}"), has_all);
     }
+    assert!(at_b.run("DOT.GET shown FIELD f").ends_with("\ntypes\nset\nhash"));
+    assert!(at_b.run("DOT.GET shown").ends_with("it was written as set and hash at once"));
     assert_eq!(at_b.run("DOT.RESOLVE shown TYPE list"), "ERR TYPE takes one of the types that the key has: set, hash");
     assert_eq!(["DOT.TYPES shown", "DOT.TYPES none"].map(|command| at_b.run(command)), ["set\nhash", ""]);
     assert_eq!(at_b.run("DOT.RESOLVE shown TYPE"), "ERR syntax error");
