@@ -81,7 +81,7 @@ fn beside_redis(chosen: &Chosen, directory: &Path, promise: &str, durability: &s
     if loads.is_empty() {
         return;
     }
-    let redis = redis(directory, promise);
+    let redis = redis(directory, promise, REDIS_PORT);
     let (one, port, _) = dotted(&directory.join("one"), &["--durability", durability]);
     for (name, load) in loads {
         // In turns, as a shared machine's speed drifts: the pair with the middle ratio counts.
@@ -162,7 +162,8 @@ fn three_nodes(chosen: &Chosen, directory: &Path) {
         wait_for(*port, "\r\nmembers:3\r\n");
         wait_for(*port, "\r\npartitions_serving:1024\r\n");
     });
-    let _redis = redis(directory, "everysec");
+    let apart = [REDIS_PORT, REDIS_PORT + 1, REDIS_PORT + 2];
+    let _redis = apart.map(|port| redis(&directory.join(port.to_string()), "everysec", port));
     for (name, command, bar) in [(names[0], "set", THREE_NODES_SET), (names[1], "get", THREE_NODES_GET)] {
         if chosen.has(name) {
             let load = Load { command, pipeline: 1, value_bytes: 100, keys: 100_000, clients: 17 };
@@ -171,6 +172,9 @@ fn three_nodes(chosen: &Chosen, directory: &Path) {
             // The bar is of another machine. This says what the same clients get here where nothing is replicated.
             let theirs = load.together([REDIS_PORT; 3]);
             println!("{name}-by-one-redis\t{ours:.0}/s\t{theirs:.0}/s\t{:.2}", ours / theirs);
+            // And where three processes share the cores as the nodes do, but never speak to each other.
+            let theirs = load.together(apart);
+            println!("{name}-by-three-redis\t{ours:.0}/s\t{theirs:.0}/s\t{:.2}", ours / theirs);
         }
     }
     if chosen.has(names[2]) {
@@ -249,22 +253,12 @@ fn sync_time(directory: &Path) -> Duration {
     times[50]
 }
 
-fn redis(directory: &Path, promise: &str) -> Server {
+fn redis(directory: &Path, promise: &str, port: u16) -> Server {
     std::fs::create_dir_all(directory).expect("a directory");
     let mut command = Command::new("redis-server");
-    command.args([
-        "--port",
-        &REDIS_PORT.to_string(),
-        "--appendonly",
-        "yes",
-        "--appendfsync",
-        promise,
-        "--save",
-        "",
-        "--dir",
-    ]);
+    command.args(["--port", &port.to_string(), "--appendonly", "yes", "--appendfsync", promise, "--save", "", "--dir"]);
     let server = command.arg(directory).stdout(Stdio::null()).spawn().expect("redis-server is installed");
-    wait_for(REDIS_PORT, "loading:0");
+    wait_for(port, "loading:0");
     Server(server)
 }
 
