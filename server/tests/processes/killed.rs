@@ -139,11 +139,10 @@ fn where_no_owner_answers_nothing_is_decided_by_what_is_not_found() {
     let one = serve("one", &[]);
     let mut other = serve("other", &["--join", &one.peer_address()]);
     let mut client = one.client();
-    client.until("DOT.LAYOUT SHOW", |shown| {
-        shown.matches("\nfilling\n0\n").count() == 2
-            && !shown.contains("\nserving\n0\n")
-            && !shown.contains("\nserving\n1024\n")
-    });
+    // A former owner has what it has not given away yet.
+    let is_shared = |shown: &str| shown.matches("\nserving\n512\nfilling\n0\ngiving-away\n0").count() == 2;
+    client.until("DOT.LAYOUT SHOW", is_shared);
+    other.client().until("DOT.LAYOUT SHOW", is_shared);
     // Keys that only the other one owns.
     let is_owned =
         |key: &String| other.client().run(&format!("DOT.WITH RECEIPT SET {key} v")).contains("owners\nother");
