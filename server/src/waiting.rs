@@ -172,3 +172,21 @@ impl Drop for Waiting<'_> {
         self.all.count.fetch_sub(1, Ordering::SeqCst);
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use replica::CellKind::{Item, Score};
+
+    use super::WaitingClients;
+
+    #[test]
+    fn there_have_to_be_more_elements_than_clients_before_one() {
+        let (all, keys) = (WaitingClients::default(), [b"q".to_vec()]);
+        let _others = [all.enter(&keys, 1, None), all.enter(&keys, 2, Some(Score))];
+        let [first, second] = [3, 4].map(|client| all.enter(&keys, client, Some(Item)));
+        assert_eq!([first.has_turn(b"q", 1), second.has_turn(b"q", 1), second.has_turn(b"q", 2)], [true, false, true]);
+        assert_eq!([2, 3].map(|elements| all.leave_one(b"q", Item, elements)), [false, true], "for one who comes now");
+        drop(first);
+        assert!(second.has_turn(b"q", 1));
+    }
+}

@@ -380,14 +380,17 @@ fn settings(node: &Node) -> Settings {
     let stand_in_bytes = node.config.stand_in_bytes.get() / node.workers() as u64;
     let log_bytes = node.config.log_max_bytes.get() / node.workers() as u64;
     let timeout_ms = node.config.timeout_ms.get();
-    let repeats_writes = match node.config.retry_writes.get() {
-        0 => Repeats::Never,
-        // A removal that is done twice could free a lock that somebody else was given in between.
-        _ if node.config.conditional_quorum.get() > 0 => Repeats::Never,
-        1 => Repeats::IfEnded,
-        _ => Repeats::IfGone,
-    };
+    let repeats_writes = repeats(node.config.retry_writes.get(), node.config.conditional_quorum.get() > 0);
     Settings { durability, timeout_ms, repeats_writes, stand_in_bytes, log_bytes, ..Settings::default() }
+}
+
+/// What `retry-writes` means. A removal that is done twice could free a lock that somebody else was given in between.
+fn repeats(retry_writes: u64, guards_locks: bool) -> Repeats {
+    match retry_writes {
+        1 if !guards_locks => Repeats::IfEnded,
+        2 if !guards_locks => Repeats::IfGone,
+        _ => Repeats::Never,
+    }
 }
 
 impl WorkerRef {
@@ -627,4 +630,18 @@ pub(crate) async fn run(
 pub(crate) fn deliver(node: &Node, from: NodeId, message: Box<Message>, owed: Owed, held_up: HeldUp) {
     let owner = worker_of(message.partition(), node.workers());
     node.tell(owner, ToWorker::Peer(FromPeer { from, message, owed, since: Instant::now(), held_up }));
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Repeats, repeats};
+
+    #[test]
+    fn no_write_is_repeated_where_locks_ask_a_quorum() {
+        assert_eq!(
+            [0, 1, 2].map(|setting| repeats(setting, false)),
+            [Repeats::Never, Repeats::IfEnded, Repeats::IfGone]
+        );
+        assert_eq!([0, 1, 2].map(|setting| repeats(setting, true)), [Repeats::Never; 3]);
+    }
 }

@@ -200,5 +200,5 @@ fn replies_of_another_worker_count_as_they_come() {
     let status = std::fs::read_to_string(format!("/proc/{}/status", watcher.info("process_id"))).expect("Linux tells");
     let most_kb =
         status.lines().find_map(|line| line.strip_prefix("VmHWM:")?.trim().strip_suffix(" kB")?.parse::<u64>().ok());
-    assert!(most_kb.is_some_and(|kb| kb < 1_200_000), "{most_kb:?}");
+    assert!(most_kb.is_some_and(|kb| kb < 1_000_000), "{most_kb:?}");
 }

@@ -251,6 +251,11 @@ fn scripts_that_hand_the_server_thousands_of_things_are_refused() {
     client.run("CONFIG SET lua-time-limit 20000");
     let many = "local t={} for i=1,7990 do t[i]='x'..i end redis.setresp('a','b','c','d','e','f','g','h',unpack(t))";
     assert!(client.call(&["EVAL", many, "0"]).contains("requires one argument"));
+    let hundred = "'1',".repeat(100);
+    let beyond = format!(
+        "local function r(n,...) if n==0 then return redis.pcall(...) end return r(n-1,{hundred}...) end return r(90)"
+    );
+    assert!(client.call(&["EVAL", &beyond, "0"]).contains("Unknown Redis command"), "more than there are slots");
     let long = "local s,t=('x'):rep(2^24),{} for i=1,7000 do t[i]=s end return redis.call('SADD',KEYS[1],unpack(t))";
     assert!(client.call(&["EVAL", long, "1", "k"]).contains("the arguments of a command have up to"));
     let library = "#!lua name=many\nfor i=1,9000 do redis.register_function('f'..i,function() end) end";
