@@ -8,8 +8,8 @@
 //! A node that is asked to end still answers what it was passed on before it said so. Where a write is among that which may
 //! not go to a second node, everything else that was passed on for its partition waits for those answers as well, and what
 //! comes behind waits here: who coordinates now may not know of the write yet. A node that was killed says nothing, and
-//! after [`LAST_WORDS_MS`] all goes on without it. Likewise, when a new picture leads another way to a partition, nothing takes
-//! it before the reads and writes on the old one are answered.
+//! after [`LAST_WORDS_MS`] all goes on without it; earlier where all may be repeated (`repeat.rs`). Likewise, when a new picture
+//! leads another way to a partition, nothing takes it before the reads and writes on the old one are answered.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -30,7 +30,7 @@ pub(in crate::tools) struct ToServer {
     /// Keys of which something was refused for what it is: too long, say. The first with what was said of it.
     refused: HashSet<Vec<u8>>,
     first_refused: Option<(String, String)>,
-    /// Why the first library or bucket was not taken that was not.
+    /// The first refusal of a library or bucket.
     undecided: Option<Error>,
 }
 
