@@ -180,7 +180,7 @@ impl Replicas {
 
     /// While replicas move: do no more lack it, of all who serve, are being filled, or may take themselves for owners
     /// still, than a read leaves out? Then no quorum misses it, whoever counts it, and by whatever picture.
-    /// (`tests/tests/models/moves.rs`)
+    /// (`tests/tests/all/models/moves.rs`)
     fn is_missing_at_few(&self, need: Need, before: &BTreeSet<NodeId>, holds: &dyn Fn(&NodeId) -> bool) -> bool {
         let few = |layout: &ByLayout| self.lacking(layout, before, holds) <= self.left_out(layout, need);
         (self.filling.is_empty() && before.is_empty()) || self.by_layout.iter().all(few)

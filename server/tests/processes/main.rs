@@ -1,19 +1,17 @@
 //! Nodes as people run them: real processes, spoken to by Redis, by HTTP and by the commands of `dotted`.
 //!
-//! They are one program, as each would have to be linked with the whole server. What needs the machine for itself, or is
-//! run alone now and then, stands beside this folder.
-
-#[path = "../support/authority.rs"]
-mod authority;
-#[path = "../support/mod.rs"]
-mod support;
+//! They are one program, as each would have to be linked with the whole server.
 
 mod acl;
 mod advertise;
+mod alone;
+mod authority;
 mod bad_input;
 mod buckets;
+mod clients;
 mod commands;
 mod configuration;
+mod conformance;
 mod damage;
 mod dashboard;
 mod deadlines;
@@ -29,10 +27,12 @@ mod layout;
 mod layout_tools;
 mod modes;
 mod notifications;
+mod page;
 mod partition_transcript;
 mod peer_port;
 mod sessions;
 mod streams;
+mod support;
 mod sweeps;
 mod tls_tools;
 mod tools;

@@ -27,9 +27,9 @@ const LIMITS: &[&str] = &["--limits", "--calm", "30"];
 const ROT: &[&str] = &["--rot"];
 const HANDOVER: &[&str] = &["--nodes", "5", "--scene", "handover"];
 const LIBRARY: &[&str] = &["test", "-p", "replica", "--lib"];
-const NODES: &[&str] = &["test", "-p", "replica", "--test", "nodes"];
-const STORIES: &[&str] = &["test", "-p", "replica", "--test", "stories"];
-const FORMATS: &[&str] = &["test", "-p", "causal", "--all-features", "--test", "formats"];
+const NODES: &[&str] = &["test", "-p", "replica", "--test", "all", "nodes::"];
+const STORIES: &[&str] = &["test", "-p", "replica", "--test", "all", "stories::"];
+const FORMATS: &[&str] = &["test", "-p", "causal", "--all-features", "--test", "all", "formats::"];
 const BRIDGE: &[&str] = &["--scene", "bridge", "--seconds", "20"];
 
 /// The guards of the design's list of what must never happen, and those within the protocol that they rest on.

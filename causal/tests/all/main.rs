@@ -1,0 +1,10 @@
+//! The integration tests of `causal`, linked as one program. A test that replaces the allocator stands beside this folder.
+
+#[cfg(all(feature = "serde", feature = "uuid", feature = "hmac"))]
+mod formats;
+#[cfg(feature = "token")]
+mod models;
+#[cfg(all(feature = "serde", feature = "uuid"))]
+mod notes;
+mod papers;
+mod specification;

@@ -1,0 +1,10 @@
+//! The integration tests of `crdt`, linked as one program. Tests that replace the allocator stand beside this folder.
+
+mod bytes;
+mod collections;
+mod examples;
+mod harness;
+mod laws;
+mod sequences;
+mod stored;
+mod tutorial;

@@ -1,0 +1,91 @@
+//! Machines whose clocks are wrong, and those that lie about what has happened.
+
+use replica::{
+    Actor, Answer, CellId, Context, Event, Failure, Incarnation, Message, NodeId, Observed, Operation, RequestId,
+    Settings, Write,
+};
+
+use crate::nodes::support::{Nodes, request};
+
+const HOUR_MS: u64 = 3_600_000;
+
+/// Who has written, and by how much that is dated after the time, as the second owner has it.
+fn written(nodes: &mut Nodes, at: usize) -> (NodeId, u64) {
+    let answers = nodes.ask(at, request("k", Operation::Write(Write::Set(b"v".to_vec()))));
+    let [(_, Answer::Written(written))] = &answers[..] else { panic!("it is written: {answers:?}") };
+    let author = written.own.context.dots().next().expect("one event").actor.node;
+    let contents = nodes.contents(1);
+    let live = contents.cells.get(&(b"k".to_vec(), CellId::value())).map(|cell| &cell.live);
+    (author, live.map_or(0, |live| crdt::reading::latest(live).millis().saturating_sub(nodes.now(1).wall_ms)))
+}
+
+/// The story: a clock was an hour ahead. When it had been set, its node went on to date what it wrote by the hour that had
+/// not come yet, and that won over what others wrote beside it.
+#[test]
+fn once_a_clock_is_set_nothing_more_is_dated_ahead() {
+    let mut nodes = Nodes::new(3, Settings::default());
+    let first = nodes.id(0);
+    nodes.set_clock(0, HOUR_MS);
+    assert_eq!(written(&mut nodes, 0), (first, HOUR_MS));
+    nodes.set_clock(0, 0);
+    assert_eq!(written(&mut nodes, 0), (first, 0));
+}
+
+/// Refusing it would leave it with one node, which may be gone tomorrow.
+#[test]
+fn what_was_written_by_a_wrong_clock_is_kept_like_all_else_and_replaced_by_who_has_seen_it() {
+    let mut nodes = Nodes::new(3, Settings::default());
+    nodes.set_clock(0, HOUR_MS);
+    nodes.up(&[0]);
+    assert_eq!(written(&mut nodes, 0).0, nodes.id(0));
+    nodes.up(&[0, 1, 2]);
+    nodes.pass_time(40);
+    nodes.up(&[1, 2]);
+    let contents = nodes.contents(1);
+    assert_eq!(contents.cells[&(b"k".to_vec(), CellId::value())].live.dots().count(), 1, "it is there");
+    assert_eq!(written(&mut nodes, 1), (nodes.id(1), 0), "the later write is");
+    assert_eq!(
+        nodes.contents(1).cells[&(b"k".to_vec(), CellId::value())].live.dots().count(),
+        1,
+        "and nothing beside it"
+    );
+}
+
+/// All that a node has written, and will in years.
+fn years_of(node: NodeId) -> Context {
+    Context::everything_until(&Actor { node, incarnation: Incarnation(100_000_000) })
+}
+
+/// Taken, it would replace whatever that node writes there for years, however often it starts.
+#[test]
+fn who_says_to_have_seen_what_a_third_node_is_yet_to_write_changes_nothing() {
+    let mut nodes = Nodes::new(3, Settings::default());
+    let set = request("k", Operation::Write(Write::Set(b"v".to_vec())));
+    let (_, honest) = nodes.handle(0, Event::Client(RequestId(1), set)).remove(0);
+    let (mut lie, before) = (honest.clone(), nodes.contents(1));
+    let Message::Delta(.., changes) = &mut lie else { panic!("the others are told: {lie:?}") };
+    changes[0].seen = years_of(nodes.id(2));
+    assert_eq!(nodes.handle(1, Event::Peer(nodes.id(0), lie)), []);
+    assert_eq!(nodes.contents(1), before);
+    nodes.handle_quietly(1, Event::Peer(nodes.id(0), honest));
+    assert_ne!(nodes.contents(1), before);
+}
+
+#[test]
+fn nor_does_a_client_that_says_so_wherever_it_asks() {
+    let mut nodes = Nodes::new(3, Settings::default());
+    let observed = Observed { context: years_of(nodes.id(2)), seen: Vec::new() };
+    let remove = request("k", Operation::Write(Write::RemoveObserved(CellId::value(), observed.into())));
+    for at in [0, 1] {
+        assert!(matches!(nodes.ask(at, remove.clone())[..], [(_, Answer::Failed(Failure::Application(_)))]));
+    }
+    assert!(nodes.contents(0).cells.is_empty());
+}
+
+#[test]
+fn a_run_that_began_by_a_wrong_clock_is_believed_once_the_member_list_has_it() {
+    let mut nodes = Nodes::new(3, Settings::default());
+    nodes.restart_as(0, Incarnation(100_000_000));
+    assert_eq!(written(&mut nodes, 0).0, nodes.id(0));
+    assert_eq!(nodes.contents(1).cells.len(), 1);
+}

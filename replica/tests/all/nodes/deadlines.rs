@@ -1,0 +1,173 @@
+//! Keys that end: hidden at once, removed by one coordinator when everybody is there, and never against a later
+//! deadline.
+
+use crdt::{Content, Hlc, reading};
+use replica::{
+    Actor, Answer, CellId, CellKind, Change, Context, Dot, Entry, Event, Found, Incarnation, Medium, Message, NEVER,
+    Operation, Place, Read, Settings, Ticket, Write,
+};
+
+use crate::nodes::support::{Nodes, partition, request};
+
+/// What the machines' clocks say when the nodes have been started.
+const START_MS: u64 = 1_767_225_600_000 + 2_000;
+
+fn nodes() -> Nodes {
+    Nodes::new(3, Settings::default())
+}
+
+fn deadline(at_ms: u64) -> Write {
+    Write::Put(CellKind::Deadline, vec![("".into(), at_ms.to_string().into())])
+}
+
+fn write(nodes: &mut Nodes, at: usize, key: &str, write: Write) -> replica::Written {
+    let answers = nodes.ask(at, request(key, Operation::Write(write)));
+    match &answers[0].1 {
+        Answer::Written(written) => written.clone(),
+        other => panic!("{other:?}"),
+    }
+}
+
+fn read(nodes: &mut Nodes, at: usize, key: &str, read: Read) -> Found {
+    let answers = nodes.ask(at, request(key, Operation::Read(read)));
+    match &answers[0].1 {
+        Answer::Found(found) => found.clone(),
+        other => panic!("{other:?}"),
+    }
+}
+
+fn value(nodes: &mut Nodes, at: usize, key: &str) -> Option<String> {
+    let found = read(nodes, at, key, Read::Cells(vec![CellId::value()]));
+    let cell = found.cell(&CellId::value())?;
+    reading::winner(&cell.live).map(|value| String::from_utf8_lossy(&value).into_owned())
+}
+
+#[test]
+fn a_key_that_has_ended_is_hidden_at_once_and_gone_after_a_round() {
+    let mut nodes = nodes();
+    write(&mut nodes, 0, "k", Write::Set(b"v".to_vec()));
+    write(&mut nodes, 1, "k", deadline(START_MS + 3_000));
+    assert_eq!(value(&mut nodes, 2, "k"), Some("v".to_owned()));
+    assert_eq!(read(&mut nodes, 2, "k", Read::Summary).deadline_ms, Some(START_MS + 3_000));
+    nodes.pass_time(60);
+    assert_eq!(value(&mut nodes, 2, "k"), None);
+    let found = read(&mut nodes, 1, "k", Read::All);
+    assert_eq!((found.kind, found.cells.len()), (None, 0));
+    for at in 0..3 {
+        assert!(nodes.contents(at).cells.is_empty(), "node {at} still has {:?}", nodes.contents(at).cells);
+    }
+}
+
+/// The story: a site gave 60,000 keys one and the same end, and its clients waited for six seconds then: each round removed
+/// whatever had ended in a tenth of all partitions.
+#[test]
+fn keys_that_end_together_are_removed_a_few_at_a_time() {
+    let mut one = Nodes::new(1, Settings::default());
+    for n in 0..100 {
+        write(&mut one, 0, &format!("k{n}"), Write::Set(b"v".to_vec()));
+        write(&mut one, 0, &format!("k{n}"), deadline(START_MS + 3_000));
+    }
+    one.sleep(3_000);
+    let keys = |nodes: &Nodes| nodes.contents(0).cells.len() / 2;
+    let mut left = vec![keys(&one)];
+    while left.len() < 50 && left.last() != Some(&0) {
+        one.pass_time(1);
+        left.push(keys(&one));
+    }
+    assert_eq!((left[0], left.last()), (100, Some(&0)), "{left:?}");
+    assert!(left.windows(2).all(|two| two[0] - two[1] < 40), "{left:?}");
+}
+
+/// The story: writes took the clock that orders them for the time. That one follows the clocks of other nodes, and one
+/// of which is fast ended keys before their time, where they were written next.
+#[test]
+fn a_fast_clock_elsewhere_ends_nothing_here() {
+    let mut nodes = nodes();
+    write(&mut nodes, 0, "k", Write::Increment(CellId::value(), 5));
+    write(&mut nodes, 0, "k", deadline(START_MS + 40_000));
+    let ahead = Entry {
+        at: Hlc((START_MS + 50_000) << 16),
+        content: Content::Value { bytes: b"v".to_vec(), seen: Vec::new() },
+    };
+    let dot = Dot::new(Actor { node: nodes.id(1), incarnation: Incarnation(1) }, 1_000);
+    let place = Place::Cell(b"other".to_vec(), CellId::value());
+    let change = Change { place, dot, entry: Some(ahead), seen: Context::new() };
+    let news = Message::Delta(Ticket(1), partition(), Medium::Memory, vec![change]);
+    let other = nodes.id(1);
+    nodes.handle_quietly(0, Event::Peer(other, news));
+    assert_eq!(write(&mut nodes, 0, "k", Write::Increment(CellId::value(), 1)).number, Some(6));
+}
+
+/// One owner is away, and a client of its has given the key more time: whoever removed it meanwhile would have lost it.
+#[test]
+fn nobody_removes_what_has_ended_while_an_owner_is_away_who_may_know_of_more_time() {
+    let mut nodes = nodes();
+    write(&mut nodes, 0, "k", Write::Set(b"v".to_vec()));
+    write(&mut nodes, 0, "k", deadline(START_MS + 3_000));
+    nodes.up(&[2]);
+    write(&mut nodes, 2, "k", deadline(START_MS + 3_600_000));
+    nodes.up(&[0, 1]);
+    nodes.pass_time(60);
+    assert_eq!(value(&mut nodes, 0, "k"), None, "it is hidden all the same");
+    nodes.up(&[0, 1, 2]);
+    nodes.pass_time(60);
+    assert_eq!(value(&mut nodes, 0, "k"), Some("v".to_owned()));
+    assert_eq!(read(&mut nodes, 1, "k", Read::Summary).deadline_ms, Some(START_MS + 3_600_000));
+}
+
+#[test]
+fn whoever_lets_a_key_stay_wins_over_a_deadline_set_at_once() {
+    let mut nodes = nodes();
+    write(&mut nodes, 0, "k", Write::Set(b"v".to_vec()));
+    write(&mut nodes, 0, "k", deadline(START_MS + 60_000));
+    nodes.up(&[2]);
+    write(&mut nodes, 2, "k", deadline(START_MS + 3_600_000));
+    nodes.up(&[0, 1]);
+    write(&mut nodes, 0, "k", Write::Put(CellKind::Deadline, vec![("".into(), NEVER.into())]));
+    nodes.up(&[0, 1, 2]);
+    nodes.pass_time(60);
+    for at in 0..3 {
+        let found = read(&mut nodes, at, "k", Read::Summary);
+        assert_eq!((found.kind, found.deadline_ms), (Some(CellKind::Value), None));
+    }
+}
+
+#[test]
+fn a_write_to_what_has_ended_begins_anew_also_while_nobody_may_remove_it() {
+    let mut nodes = nodes();
+    write(&mut nodes, 0, "n", Write::Increment(CellId::value(), 41));
+    write(&mut nodes, 0, "n", deadline(START_MS + 1_000));
+    nodes.up(&[0, 1]);
+    nodes.pass_time(60);
+    assert_eq!(write(&mut nodes, 0, "n", Write::Increment(CellId::value(), 1)).number, Some(1));
+    assert_eq!(read(&mut nodes, 0, "n", Read::Summary).deadline_ms, None);
+    nodes.up(&[0, 1, 2]);
+    nodes.pass_time(60);
+    assert_eq!(value(&mut nodes, 2, "n"), Some("1".to_owned()));
+}
+
+#[test]
+fn a_deadline_goes_with_the_last_cell_of_its_key_and_alone_makes_none() {
+    let mut nodes = nodes();
+    write(&mut nodes, 0, "s", deadline(START_MS + 60_000));
+    assert!(nodes.contents(0).cells.is_empty());
+    write(&mut nodes, 0, "s", Write::Add(vec!["m".into()]));
+    write(&mut nodes, 0, "s", deadline(START_MS + 60_000));
+    write(&mut nodes, 0, "s", Write::Remove(CellKind::Member, vec!["m".into()]));
+    write(&mut nodes, 0, "s", Write::Add(vec!["n".into()]));
+    assert_eq!(read(&mut nodes, 1, "s", Read::Summary).deadline_ms, None);
+}
+
+#[test]
+fn a_scan_does_not_show_what_has_ended() {
+    let mut nodes = nodes();
+    write(&mut nodes, 0, "stays", Write::Set(b"v".to_vec()));
+    write(&mut nodes, 0, "ends", Write::Set(b"v".to_vec()));
+    write(&mut nodes, 0, "ends", deadline(START_MS + 1_000));
+    nodes.up(&[0, 1]);
+    nodes.pass_time(60);
+    let scan = Operation::Scan { from: replica::KeyHash(0), count_keys: 100, conflicts_only: false };
+    let answers = nodes.ask(0, request("", scan));
+    let Answer::Page(keys, None, _) = &answers[0].1 else { panic!("{answers:?}") };
+    assert_eq!(keys.iter().map(|(key, _)| key.0.as_slice()).collect::<Vec<_>>(), [b"stays"]);
+}

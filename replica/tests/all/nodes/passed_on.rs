@@ -1,0 +1,442 @@
+//! Who carries a request out if the node that coordinates its key cannot, or takes long.
+
+use replica::{
+    Answer, CellId, DAMAGED, Durability, Event, Failure, LAST_WORDS_MS, Message, Operation, Quorum, Read, Repeats,
+    Request, RequestId, Settings, TICK_MS, Write,
+};
+
+use crate::nodes::support::{Nodes, partition, request};
+
+/// Then nothing is expected any more of a node that has gone.
+const LAST_WORDS_TICKS: usize = (LAST_WORDS_MS / TICK_MS) as usize + 1;
+
+fn read() -> Request {
+    request("k", Operation::Read(Read::Cells(vec![CellId::value()])))
+}
+
+fn set(value: &str) -> Request {
+    request("k", Operation::Write(Write::Set(value.into())))
+}
+
+/// The last of three nodes hears that the process of another has ended.
+fn has_ended(nodes: &mut Nodes, node: usize) {
+    let sent = nodes.handle(2, Event::Ended(nodes.id(node)));
+    nodes.deliver(2, sent);
+}
+
+fn value(answers: &[(RequestId, Answer)]) -> Option<String> {
+    match answers {
+        [(_, Answer::Found(found))] => {
+            let cell = found.cell(&CellId::value())?;
+            crdt::reading::winner(&cell.live).map(|value| String::from_utf8_lossy(&value).into_owned())
+        }
+        other => panic!("one answer: {other:?}"),
+    }
+}
+
+/// Which node has written.
+fn writer(nodes: &Nodes, answers: &[(RequestId, Answer)]) -> usize {
+    let [(_, Answer::Written(written))] = answers else { panic!("it is written: {answers:?}") };
+    let author = written.own.context.dots().next().expect("one event").actor.node;
+    (0..3).find(|at| nodes.id(*at) == author).expect("an owner")
+}
+
+/// The first owner has missed so much that it is streamed the partition, and no range has come yet.
+fn with_a_first_owner_that_is_filled(count: u128) -> Nodes {
+    let mut nodes = Nodes::new(count, Settings::default());
+    nodes.ask(0, set("v"));
+    nodes.up_unseen(&[0]);
+    let source = nodes.id(1);
+    nodes.handle_quietly(0, Event::Peer(source, Message::MustStream(partition())));
+    nodes.up_unseen(&(0..count as usize).collect::<Vec<_>>());
+    nodes
+}
+
+/// The story: a lock that somebody held was given again by a node that was just back, and had not heard of it.
+#[test]
+fn one_that_is_being_filled_leaves_writes_to_the_next_owner() {
+    let mut nodes = with_a_first_owner_that_is_filled(4);
+    for at in 0..4 {
+        let answers = nodes.ask(at, set("w"));
+        assert_eq!(writer(&nodes, &answers), 1, "asked at {at}");
+    }
+    nodes.pass_time(40);
+    let answers = nodes.ask(2, set("x"));
+    assert_eq!(writer(&nodes, &answers), 0, "it knows what there is now");
+}
+
+#[test]
+fn a_walk_that_is_passed_on_misses_nothing() {
+    let mut nodes = with_a_first_owner_that_is_filled(4);
+    let answers = nodes.ask(3, request("", Operation::Count));
+    assert!(matches!(answers[..], [(_, Answer::Count(1, _))]), "{answers:?}");
+}
+
+/// One flipped bit on the disk of the first owner, and the key could neither be read nor written, though two others had
+/// it.
+#[test]
+fn a_record_that_one_owner_cannot_read_is_read_and_written_by_the_next() {
+    let mut nodes = Nodes::new(3, Settings::default());
+    nodes.ask(0, set("v"));
+    for at in 0..3 {
+        assert!(nodes.tamper(0, b'K', b"k", Some(DAMAGED)) > 0);
+        assert_eq!(value(&nodes.ask(at, read())).as_deref(), Some("v"), "asked at {at}");
+        let answers = nodes.ask(at, set("v"));
+        assert_eq!(writer(&nodes, &answers), 1, "asked at {at}");
+        assert_eq!(value(&nodes.ask(0, read())).as_deref(), Some("v"), "it is written anew by that");
+    }
+}
+
+#[test]
+fn a_read_that_waits_for_a_node_that_stalls_is_carried_out_by_the_one_that_was_asked() {
+    let mut nodes = Nodes::new(3, Settings::default());
+    nodes.ask(0, set("v"));
+    nodes.up_unseen(&[1, 2]);
+    assert!(nodes.ask(2, read()).is_empty(), "the first owner says nothing");
+    let answers = nodes.answers_of(|nodes| nodes.pass_time(1));
+    assert_eq!(value(&answers).as_deref(), Some("v"), "long before the request would fail");
+    assert_eq!(value(&nodes.ask(2, read())).as_deref(), Some("v"), "and at once from then on");
+    // A write waits there, which the next read has to see.
+    assert!(nodes.ask(2, set("w")).is_empty());
+    assert!(nodes.ask(2, read()).is_empty());
+    assert!(nodes.answers_of(|nodes| nodes.pass_time(5)).is_empty());
+}
+
+/// The story: `SET k 0`, `GET k`, `SET k 1`, `GET k`, .. in one go on a busy machine, and a `GET` said what was written
+/// behind it: it was carried out where it was asked for, and the other owner had the later write by the time it was
+/// asked.
+#[test]
+fn a_read_in_place_of_a_node_that_stalls_does_not_see_what_was_written_behind_it() {
+    let mut nodes = Nodes::new(3, Settings::default());
+    nodes.ask(0, set("v"));
+    nodes.up_unseen(&[1, 2]);
+    assert!(nodes.ask(2, read()).is_empty(), "the first owner says nothing");
+    assert_eq!(value(&nodes.answers_of(|nodes| nodes.pass_time(1))).as_deref(), Some("v"));
+    nodes.up_unseen(&[0, 1, 2]);
+    let asked = nodes.handle(2, Event::Client(RequestId(77), read()));
+    assert!(matches!(asked[..], [(_, Message::Fetch(..))]), "it is carried out here: {asked:?}");
+    assert!(nodes.ask(2, set("later")).is_empty(), "it waits for the read");
+    assert!(nodes.ask(2, read()).is_empty(), "and this for the write");
+    let answers = nodes.answers_of(|nodes| nodes.deliver(2, asked));
+    let (first, rest) = answers.split_at(1);
+    assert_eq!(value(first).as_deref(), Some("v"));
+    let (write, second) = rest.split_at(1);
+    assert_eq!(writer(&nodes, write), 0);
+    assert_eq!(value(second).as_deref(), Some("later"));
+}
+
+/// A read whose coordinator was gone began anew, with all the time that a request has.
+#[test]
+fn who_is_asked_in_the_place_of_another_has_the_time_that_is_left() {
+    let mut nodes = Nodes::new(4, Settings::default());
+    nodes.ask(0, set("v"));
+    nodes.up_unseen(&[3]);
+    let answers = nodes.answers_of(|nodes| {
+        assert!(nodes.ask(3, Request { timeout_ms: Some(1_000), ..read() }).is_empty());
+        nodes.pass_time(8);
+        nodes.up(&[3]);
+        nodes.pass_time(4);
+    });
+    assert!(matches!(answers[..], [(_, Answer::Found(_) | Answer::Failed(_))]), "{answers:?}");
+}
+
+/// An owner that passes a write on counts itself who holds it: the coordinator's word, and the third's.
+#[test]
+fn a_write_that_an_owner_passes_on_takes_five_messages_or_four() {
+    for (durability, messages) in [(Durability::Flushed, 5), (Durability::Applied, 4)] {
+        let mut nodes = Nodes::new(3, Settings { durability, ..Settings::default() });
+        let before = nodes.sent();
+        let answers = nodes.ask(2, set("v"));
+        assert_eq!(writer(&nodes, &answers), 0);
+        assert_eq!(nodes.sent() - before, messages);
+        let [(_, Answer::Written(written))] = &answers[..] else { panic!("one answer: {answers:?}") };
+        assert_eq!(written.receipt.holders.len(), 2);
+    }
+}
+
+/// The story: `kill -9` of one of three nodes failed writes of other nodes' clients, though both others held them.
+#[test]
+fn a_write_whose_coordinator_is_gone_is_answered_if_two_others_hold_it() {
+    let mut nodes = Nodes::new(3, Settings::default());
+    let passed_on = nodes.handle(2, Event::Client(RequestId(7), set("v")));
+    let [(_, request)] = &passed_on[..] else { panic!("it is passed on: {passed_on:?}") };
+    nodes.hold_flushes();
+    let from = nodes.id(2);
+    let deltas = nodes.handle(0, Event::Peer(from, request.clone()));
+    nodes.up_unseen(&[1, 2]);
+    let answers = nodes.answers_of(|nodes| {
+        nodes.deliver(0, deltas);
+        nodes.up(&[1, 2]);
+    });
+    assert!(answers.is_empty(), "nobody has it on disk: {answers:?}");
+    nodes.flush(1);
+    let answers = nodes.flush(2);
+    assert!(matches!(answers[..], [(RequestId(7), Answer::Written(_))]), "{answers:?}");
+}
+
+/// The story: while nodes were restarted one after another, writes of the others' clients failed, though the node that
+/// ended was about to answer them.
+#[test]
+fn a_write_whose_coordinator_ends_is_answered_by_it() {
+    let mut nodes = Nodes::new(3, Settings::default());
+    let passed_on = nodes.handle(2, Event::Client(RequestId(7), set("v")));
+    let answers = nodes.answers_of(|nodes| {
+        nodes.up(&[1, 2]);
+        nodes.up_unseen(&[0, 1, 2]); // it is not counted with any more, and still hears and speaks
+        nodes.deliver(2, passed_on);
+    });
+    assert_eq!(writer(&nodes, &answers), 0);
+}
+
+/// Whoever coordinates now may not know of that write yet, and its client has sent more before and behind it.
+#[test]
+fn commands_around_a_write_whose_coordinator_ends_keep_their_order() {
+    for is_answered in [true, false] {
+        let mut nodes = Nodes::new(3, Settings::default());
+        nodes.ask(2, set("before"));
+        let client = |id, request| Event::Client(RequestId(id), request);
+        let passed_on = [(6, read()), (7, set("v")), (8, read())].map(|(id, it)| nodes.handle(2, client(id, it)));
+        let answers = nodes.answers_of(|nodes| {
+            nodes.up(&[1, 2]);
+            let _waits = nodes.handle(2, client(9, set("later")));
+        });
+        assert!(answers.is_empty(), "{answers:?}");
+        let answers = nodes.answers_of(|nodes| {
+            if is_answered {
+                nodes.up_unseen(&[0, 1, 2]);
+                passed_on.into_iter().for_each(|sent| nodes.deliver(2, sent));
+                nodes.up_unseen(&[1, 2]);
+            }
+            nodes.pass_time(LAST_WORDS_TICKS);
+        });
+        let told = |id| {
+            let of_it: Vec<_> = answers.iter().filter(|(other, _)| *other == RequestId(id)).cloned().collect();
+            assert_eq!(of_it.len(), 1, "{answers:?}");
+            of_it
+        };
+        assert_eq!(value(&told(6)).as_deref(), Some("before"));
+        assert_eq!(matches!(told(7)[..], [(_, Answer::Written(_))]), is_answered);
+        assert_eq!(value(&told(8)).as_deref(), Some(if is_answered { "v" } else { "before" }));
+        assert!(matches!(told(9)[..], [(_, Answer::Written(_))]));
+        assert_eq!(value(&nodes.ask(2, read())).as_deref(), Some("later"));
+    }
+}
+
+/// The story: a node stood still for longer than it waits for last words, went on with what was behind them, and then
+/// repeated an earlier write over a later one.
+#[test]
+fn a_write_that_is_repeated_late_comes_before_what_waited_for_it() {
+    let mut nodes = Nodes::new(3, Settings { repeats_writes: Repeats::IfGone, ..Settings::default() });
+    let increment = request("n", Operation::Write(Write::Increment(CellId::value(), 1)));
+    let _lost = nodes.handle(2, Event::Client(RequestId(6), set("first")));
+    let _lost = nodes.handle(2, Event::Client(RequestId(7), increment));
+    nodes.up(&[1, 2]);
+    assert!(nodes.ask(2, set("second")).is_empty(), "it waits");
+    nodes.sleep(LAST_WORDS_MS + 3 * TICK_MS);
+    assert!(nodes.ask(2, read()).is_empty(), "no tick has come yet");
+    nodes.pass_time(2);
+    assert_eq!(value(&nodes.ask(2, read())).as_deref(), Some("second"));
+}
+
+/// The story: a node that was just back passed a read on to one that ended, and when that was gone, the read failed.
+#[test]
+fn a_read_that_was_passed_on_twice_is_asked_of_another_if_the_last_one_is_gone() {
+    let mut nodes = Nodes::new(4, Settings::default());
+    nodes.ask(0, set("v"));
+    nodes.up(&[0]);
+    nodes.up(&[0, 1, 2, 3]);
+    let passed_on = nodes.handle(3, Event::Client(RequestId(7), read()));
+    assert!(matches!(passed_on[..], [(to, _)] if to == nodes.id(0)), "{passed_on:?}");
+    nodes.up_unseen(&[0, 2, 3]);
+    let answers = nodes.answers_of(|nodes| nodes.deliver(3, passed_on));
+    assert!(answers.is_empty(), "the one that it was passed on to is gone: {answers:?}");
+    let answers = nodes.answers_of(|nodes| nodes.up(&[0, 2, 3]));
+    assert_eq!(value(&answers).as_deref(), Some("v"));
+}
+
+#[test]
+fn a_write_whose_coordinator_is_gone_is_passed_on_again_where_that_is_wanted_and_can_be() {
+    let increment = || request("n", Operation::Write(Write::Increment(CellId::value(), 1)));
+    for (repeats_writes, write, is_written) in [
+        (Repeats::IfGone, set("v"), true),
+        (Repeats::IfGone, increment(), false),
+        (Repeats::IfEnded, set("v"), false),
+        (Repeats::Never, set("v"), false),
+    ] {
+        let mut nodes = Nodes::new(3, Settings { repeats_writes, ..Settings::default() });
+        let lost = nodes.handle(2, Event::Client(RequestId(7), write));
+        assert!(matches!(lost[..], [(to, _)] if to == nodes.id(0)), "{lost:?}");
+        let answers = nodes.answers_of(|nodes| {
+            nodes.up(&[1, 2]);
+            // What may not be repeated is given up later: the node may only be ending.
+            nodes.pass_time(if is_written { 0 } else { LAST_WORDS_TICKS });
+        });
+        match &answers[..] {
+            [(RequestId(7), Answer::Written(_))] => assert!(is_written && writer(&nodes, &answers) == 1),
+            [(RequestId(7), Answer::Failed(Failure::NoQuorum { may_take_effect: true, .. }))] => assert!(!is_written),
+            other => panic!("one answer: {other:?}"),
+        }
+    }
+}
+
+#[test]
+fn a_short_plain_write_goes_on_at_once_when_its_coordinator_has_ended() {
+    let increment = request("n", Operation::Write(Write::Increment(CellId::value(), 1)));
+    for (repeats_writes, write, ended, goes_on) in [
+        (Repeats::IfEnded, set("v"), 0, true),
+        (Repeats::IfEnded, set("v"), 1, false),
+        (Repeats::IfEnded, set(&"v".repeat(32 * 1024)), 0, false),
+        (Repeats::IfEnded, increment, 0, false),
+        (Repeats::Never, set("v"), 0, false),
+    ] {
+        let mut nodes = Nodes::new(3, Settings { repeats_writes, ..Settings::default() });
+        let _lost = nodes.handle(2, Event::Client(RequestId(7), write));
+        assert!(nodes.answers_of(|nodes| nodes.up(&[1, 2])).is_empty(), "it may only be cut off");
+        let answers = nodes.answers_of(|nodes| has_ended(nodes, ended));
+        assert_eq!(matches!(answers[..], [(RequestId(7), Answer::Written(_))]), goes_on, "{answers:?}");
+        let later = nodes.answers_of(|nodes| nodes.pass_time(LAST_WORDS_TICKS));
+        assert_eq!(matches!(later[..], [(RequestId(7), Answer::Failed(_))]), !goes_on, "{later:?}");
+    }
+}
+
+#[test]
+fn what_was_passed_on_to_a_node_that_has_ended_stays_in_its_order() {
+    for has_increment in [false, true] {
+        let mut nodes = Nodes::new(3, Settings::default());
+        let increment = has_increment.then(|| request("n", Operation::Write(Write::Increment(CellId::value(), 1))));
+        for (id, request) in (7..).zip([set("first"), read(), set("second")].into_iter().chain(increment)) {
+            let _lost = nodes.handle(2, Event::Client(RequestId(id), request));
+        }
+        nodes.up(&[1, 2]);
+        assert!(nodes.ask(2, set("third")).is_empty(), "it waits");
+        let mut answers = nodes.answers_of(|nodes| has_ended(nodes, 0));
+        assert_eq!(answers.is_empty(), has_increment, "whose answer may be on its way");
+        answers.extend(nodes.answers_of(|nodes| nodes.pass_time(LAST_WORDS_TICKS)));
+        answers.retain(|(id, _)| *id == RequestId(8));
+        assert_eq!(value(&answers).as_deref(), Some("first"));
+        assert_eq!(value(&nodes.ask(2, read())).as_deref(), Some("third"));
+    }
+}
+
+/// The story: a removal that had found nothing waited for the disk of its coordinator, the write behind it did not. When that
+/// node was killed, the removal was repeated, and took what had been acknowledged since.
+#[test]
+fn a_write_is_not_repeated_once_a_later_one_has_been_carried_out() {
+    let mut nodes = Nodes::new(3, Settings::default());
+    let removal = nodes.handle(2, Event::Client(RequestId(7), request("k", Operation::Write(Write::RemoveKey))));
+    for (_, message) in removal {
+        let _lost = nodes.handle(0, Event::Peer(nodes.id(2), message));
+    }
+    assert!(matches!(nodes.ask(2, set("later"))[..], [(_, Answer::Written(_))]));
+    nodes.up(&[1, 2]);
+    let answers = nodes.answers_of(|nodes| has_ended(nodes, 0));
+    assert!(matches!(answers[..], [(RequestId(7), Answer::Failed(_))]), "{answers:?}");
+    assert_eq!(value(&nodes.ask(2, read())).as_deref(), Some("later"));
+}
+
+#[test]
+fn a_write_that_was_passed_on_again_in_vain_may_have_taken_effect() {
+    let mut nodes = Nodes::new(3, Settings { repeats_writes: Repeats::IfGone, ..Settings::default() });
+    let strict = Request { quorum: Quorum { kind: replica::QuorumKind::Strict, ..Quorum::default() }, ..set("v") };
+    let _lost = nodes.handle(2, Event::Client(RequestId(7), strict));
+    let answers = nodes.answers_of(|nodes| nodes.up(&[2]));
+    let [(RequestId(7), Answer::Failed(Failure::NoQuorum { may_take_effect, .. }))] = answers[..] else {
+        panic!("one answer: {answers:?}")
+    };
+    assert!(may_take_effect);
+}
+
+/// The story: keys were written while a node was away, and deleted when it was back. `DEL` said 0, and they stayed: that
+/// node coordinated again at once, and did not know of them.
+#[test]
+fn one_that_was_away_leaves_its_keys_to_the_next_owner_until_it_has_caught_up() {
+    let mut nodes = Nodes::new(3, Settings::default());
+    nodes.up(&[1, 2]);
+    nodes.ask(1, set("while it was away"));
+    // It has heard nobody meanwhile, nor been heard.
+    nodes.up(&[0]);
+    nodes.up(&[0, 1, 2]);
+    for at in 0..3 {
+        assert_eq!(value(&nodes.ask(at, read())).as_deref(), Some("while it was away"), "asked at {at}");
+        let removed = nodes.ask(at, request("k", Operation::Write(Write::RemoveKey)));
+        assert!(
+            matches!(&removed[..], [(_, Answer::Written(written))] if written.changed == 1),
+            "at {at}: {removed:?}"
+        );
+        let answers = nodes.ask(at, set("while it was away"));
+        assert_eq!(writer(&nodes, &answers), 1, "asked at {at}");
+    }
+    nodes.pass_time(20);
+    let answers = nodes.ask(2, set("w"));
+    assert_eq!(writer(&nodes, &answers), 0, "it knows what there is now");
+}
+
+/// The story: a machine stood still for three seconds, and others took over. What had waited there was decided by old data:
+/// `SET lock .. NX` was `OK` twice. It had seen nobody go.
+#[test]
+fn one_that_stood_still_leaves_its_keys_to_the_next_owner_until_it_has_caught_up() {
+    let mut nodes = Nodes::new(3, Settings::default());
+    nodes.up(&[1, 2]);
+    nodes.ask(1, set("while it stood still"));
+    nodes.pass_time(30);
+    nodes.up_unseen(&[0, 1, 2]);
+    let answers = nodes.ask(0, set("w"));
+    assert_eq!(writer(&nodes, &answers), 1);
+    nodes.up(&[0, 1, 2]);
+    nodes.pass_time(20);
+    let answers = nodes.ask(0, set("x"));
+    assert_eq!(writer(&nodes, &answers), 0, "it knows what there is now");
+}
+
+/// Of two, the one that was up knows all there is; the other one has just started.
+#[test]
+fn one_of_two_that_went_on_alone_keeps_its_keys() {
+    let mut nodes = Nodes::new(2, Settings::default());
+    nodes.up(&[0]);
+    nodes.ask(0, set("alone"));
+    nodes.restart(1);
+    nodes.up(&[0, 1]);
+    let answers = nodes.ask(0, set("w"));
+    assert_eq!(writer(&nodes, &answers), 0);
+}
+
+/// The other owner says nothing, and the read may wait for it much longer than what came behind it.
+#[test]
+fn what_waits_behind_a_read_waits_no_longer_than_it_may() {
+    let mut nodes = Nodes::new(3, Settings::default());
+    nodes.ask(0, set("v"));
+    nodes.up_unseen(&[1, 2]);
+    assert!(nodes.ask(2, read()).is_empty(), "the first owner says nothing");
+    assert_eq!(value(&nodes.answers_of(|nodes| nodes.pass_time(1))).as_deref(), Some("v"));
+    nodes.up_unseen(&[2]);
+    assert!(nodes.ask(2, Request { timeout_ms: Some(60_000), ..read() }).is_empty());
+    assert!(nodes.ask(2, Request { timeout_ms: Some(500), ..set("w") }).is_empty());
+    let answers = nodes.answers_of(|nodes| nodes.pass_time(6));
+    let failed = |answer: &Answer| matches!(answer, Answer::Failed(Failure::NoQuorum { may_take_effect: false, .. }));
+    assert!(matches!(&answers[..], [(_, answer)] if failed(answer)), "{answers:?}");
+}
+
+/// The story: right after a write was answered, the keys were listed at another owner, which had not heard of it yet.
+#[test]
+fn keys_are_counted_where_every_answered_write_is_known() {
+    let mut nodes = Nodes::new(3, Settings::default());
+    nodes.up_unseen(&[0, 2]);
+    assert!(matches!(&nodes.ask(0, set("v"))[..], [(_, Answer::Written(_))]));
+    nodes.up_unseen(&[0, 1, 2]);
+    let count = |nodes: &mut Nodes, quorum| nodes.ask(1, Request { quorum, ..request("", Operation::Count) });
+    assert!(matches!(&count(&mut nodes, Quorum::default())[..], [(_, Answer::Count(1, _))]));
+    assert!(matches!(&count(&mut nodes, Quorum::of(1))[..], [(_, Answer::Count(0, _))]), "one is enough: itself");
+}
+
+#[test]
+fn the_receipt_of_a_scan_names_the_owner_that_has_looked_also_in_place_of_another() {
+    let mut nodes = Nodes::new(3, Settings::default());
+    nodes.ask(0, request("cart", Operation::Write(Write::Set(b"milk".to_vec()))));
+    let looked = |nodes: &mut Nodes| {
+        let scan = Operation::Scan { from: replica::KeyHash(0), count_keys: 9, conflicts_only: false };
+        nodes.ask(2, request("", scan))[0].1.covered_by().expect("a page").holders[0].node
+    };
+    assert_eq!(looked(&mut nodes), nodes.id(0));
+    assert_eq!(nodes.tamper(0, b'K', b"cart", Some(replica::DAMAGED)), 1);
+    assert_eq!(looked(&mut nodes), nodes.id(1));
+}

@@ -1,0 +1,109 @@
+//! Nodes that start again and again: their clocks do not grow with it.
+
+use std::collections::BTreeSet;
+
+use replica::{CellId, Event, Incarnation, Message, Operation, Request, RequestId, Settings, TICK_MS, Write};
+
+use crate::nodes::support::{Nodes, partition, request};
+
+fn write(nodes: &mut Nodes, at: usize, value: &str) {
+    nodes.ask(at, request("k", Operation::Write(Write::Set(value.as_bytes().to_vec()))));
+}
+
+fn stretches(nodes: &Nodes, at: usize) -> usize {
+    nodes.contents(at).clock.stretches().count()
+}
+
+/// Each of three nodes starts five times, and writes a little in each run.
+fn restarted(over_after_ms: u64) -> Nodes {
+    let mut nodes = Nodes::new(3, Settings { over_after_ms, ..Settings::default() });
+    for (run, at) in (0..5).flat_map(|run| (0..3).map(move |at| (run, at))) {
+        // Only one that is alone coordinates without being the first.
+        nodes.up(&[at]);
+        write(&mut nodes, at, &format!("{run}"));
+        nodes.up(&[0, 1, 2]);
+        nodes.pass_time(40);
+        nodes.restart(at);
+    }
+    nodes.pass_time(200);
+    nodes
+}
+
+#[test]
+fn however_often_nodes_start_a_clock_has_one_stretch_for_each() {
+    let nodes = restarted(0);
+    assert_eq!([0, 1, 2].map(|at| stretches(&nodes, at)), [3; 3]);
+    assert!((1..3).all(|at| nodes.contents(at) == nodes.contents(0)) && !nodes.contents(0).cells.is_empty());
+}
+
+#[test]
+fn as_long_as_somebody_may_live_on_in_an_earlier_run_it_stands_apart() {
+    let nodes = restarted(24 * 60 * 60 * 1_000);
+    assert_eq!(stretches(&nodes, 0), 15);
+    assert!(nodes.contents(0).clock.stretches().all(|(_, last)| last.actor.incarnation > Incarnation(0)));
+    assert_eq!(partition().number(), 3);
+}
+
+/// Nobody could say of the last run that it was over: what was lost of it stood as a gap in every clock, for ever.
+#[test]
+fn what_was_lost_of_a_node_that_was_replaced_leaves_no_gap() {
+    let stretches_after = |over_after_ms| {
+        let mut nodes = Nodes::new(4, Settings { over_after_ms, ..Settings::default() });
+        write(&mut nodes, 0, "everybody has this");
+        nodes.up(&[0]);
+        write(&mut nodes, 0, "nobody else has this");
+        nodes.up(&[0, 1, 2, 3]);
+        // Without time to leave it to another, which knows more.
+        let last = request("k", Operation::Write(Write::Set(b"its last".to_vec())));
+        let last = Request { timeout_ms: Some(0), ..last };
+        let sent = nodes.handle(0, Event::Client(RequestId(9), last));
+        nodes.up_unseen(&[1, 2, 3]);
+        nodes.deliver(0, sent);
+        assert_eq!([1, 2].map(|at| stretches(&nodes, at)), [2; 2], "there is a gap");
+        nodes.replace(0, 3);
+        nodes.filled(&[1, 2]);
+        nodes.up(&[1, 2, 3]);
+        nodes.pass_time(100);
+        nodes.filled(&[1, 2, 3]);
+        nodes.up(&[1, 2, 3]);
+        nodes.pass_time(100);
+        assert!((1..3).all(|at| nodes.contents(at) == nodes.contents(3)) && !nodes.contents(3).cells.is_empty());
+        stretches(&nodes, 3)
+    };
+    assert_eq!(stretches_after(0), 1);
+    assert_eq!(stretches_after(60_000), 2, "a copy of its disk may live on");
+}
+
+/// By then nobody logs anything of the earlier runs: it has to be told all there is.
+#[test]
+fn one_that_has_lost_its_disk_since_is_filled_again() {
+    let mut nodes = restarted(0);
+    nodes.wipe(2);
+    nodes.pass_time(100);
+    assert!(nodes.contents(2) == nodes.contents(0) && !nodes.contents(2).cells.is_empty());
+}
+
+/// A removal of increments by several earlier runs waits until all of those are over. What was said of one was forgotten
+/// while the other was asked about, and the other way round, for ever.
+#[test]
+fn a_removal_of_what_two_earlier_runs_have_counted_goes_though_a_word_on_one_was_lost() {
+    let mut nodes = Nodes::new(3, Settings { over_after_ms: u64::MAX, ..Settings::default() });
+    for _ in 0..2 {
+        nodes.ask(0, request("n", Operation::Write(Write::IncrementBy(CellId::value(), 1.into()))));
+        nodes.pass_time(40);
+        nodes.restart(0);
+    }
+    nodes.ask(0, request("n", Operation::Write(Write::RemoveKey)));
+    let mut lost = BTreeSet::new();
+    for (_, at) in (0..300).flat_map(|tick| (0..3).map(move |at| (tick, at))) {
+        nodes.sleep(TICK_MS / 3);
+        let mut sent = nodes.handle(at, Event::Tick);
+        sent.retain(|(to, message)| match message {
+            Message::Close(_, run) if run.incarnation == Incarnation(1) => !lost.insert((at, *to)),
+            _ => true,
+        });
+        nodes.deliver(at, sent);
+    }
+    assert!(!lost.is_empty());
+    assert_eq!([0, 1, 2].map(|at| nodes.contents(at).cells.len()), [0; 3]);
+}

@@ -1,0 +1,29 @@
+//! Many siblings of one cell.
+
+use replica::{Answer, ByteString, CellId, Operation, Quorum, Read, Request, Settings, Write};
+
+use crate::nodes::support::{Nodes, request};
+
+/// How many siblings each node has of the key.
+fn siblings(nodes: &mut Nodes) -> Vec<usize> {
+    let quorum = Quorum { nodes: Some(1), ..Quorum::default() };
+    let read = || Request { quorum, ..request("k", Operation::Read(Read::Cells(vec![CellId::value()]))) };
+    let of_one = |at| match &nodes.ask(at, read())[..] {
+        [(_, Answer::Found(found))] => found.cell(&CellId::value()).map_or(0, |cell| cell.live.len()),
+        other => panic!("one answer: {other:?}"),
+    };
+    (0..3).map(of_one).collect()
+}
+
+/// The story: one command of 20 KB, with 2,000 values for one key, kept the other owners busy for over a minute. They took
+/// each event in by itself, and each time compared every sibling with every other.
+#[test]
+fn siblings_that_are_written_at_once_are_taken_in_at_once() {
+    let mut nodes = Nodes::new(3, Settings::default());
+    let values = (0..20_000).map(|n| ByteString::from(n.to_string())).collect();
+    let write = Write::PutObserved(CellId::value(), values, Box::default());
+    nodes.ask(0, request("k", Operation::Write(write)));
+    assert_eq!(siblings(&mut nodes), [20_000; 3]);
+    nodes.ask(1, request("k", Operation::Write(Write::Set("one".into()))));
+    assert_eq!(siblings(&mut nodes), [1; 3]);
+}

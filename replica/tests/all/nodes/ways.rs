@@ -1,0 +1,83 @@
+//! Pipelined commands keep their order when the way to their key changes.
+
+use replica::{Answer, CellId, Event, Operation, Read, Repeats, Request, RequestId, Settings, Write};
+
+use crate::nodes::support::{Nodes, request};
+
+const ALL: [usize; 5] = [0, 1, 2, 3, 4];
+
+fn set(value: &str) -> Request {
+    request("k", Operation::Write(Write::Set(value.into())))
+}
+
+fn get() -> Request {
+    request("k", Operation::Read(Read::Cells(vec![CellId::value()])))
+}
+
+/// What the first answer shows.
+fn shown(answers: &[(RequestId, Answer)]) -> String {
+    let [(_, Answer::Found(found)), ..] = answers else { panic!("{answers:?}") };
+    let value = found.cell(&CellId::value()).and_then(|cell| crdt::reading::winner(&cell.live));
+    String::from_utf8_lossy(&value.expect("there is one")).into_owned()
+}
+
+#[test]
+fn no_write_overtakes_one_that_is_on_the_longer_way() {
+    let mut nodes = Nodes::new(5, Settings::default());
+    nodes.sees(3, &[3, 4]);
+    let first = nodes.handle(3, Event::Client(RequestId(98), set("first")));
+    nodes.sees(3, &ALL);
+    nodes.ask(3, set("second"));
+    nodes.deliver(3, first);
+    assert_eq!(shown(&nodes.ask(0, get())), "second");
+}
+
+#[test]
+fn nor_a_read() {
+    let mut nodes = Nodes::new(5, Settings::default());
+    nodes.ask(0, set("old"));
+    nodes.sees(3, &[3, 4]);
+    let read = nodes.handle(3, Event::Client(RequestId(98), get()));
+    nodes.sees(3, &ALL);
+    nodes.ask(3, set("new"));
+    assert_eq!(shown(&nodes.answers_of(|nodes| nodes.deliver(3, read))), "old");
+    assert_eq!(shown(&nodes.ask(0, get())), "new");
+}
+
+#[test]
+fn nor_where_the_way_changes_for_the_node_between() {
+    let mut nodes = Nodes::new(5, Settings::default());
+    nodes.sees(3, &[3, 4]);
+    nodes.sees(4, &[1, 2, 3, 4]);
+    let (_, asked) = nodes.handle(3, Event::Client(RequestId(98), set("first"))).remove(0);
+    let first = nodes.handle(4, Event::Peer(nodes.id(3), asked));
+    nodes.sees(4, &ALL);
+    nodes.ask(3, set("second"));
+    nodes.deliver(4, first);
+    assert_eq!(shown(&nodes.ask(0, get())), "second");
+}
+
+/// The story: the first was repeated behind the second, which had waited for it.
+#[test]
+fn a_write_that_is_repeated_stays_before_those_that_waited_for_it() {
+    let mut nodes = Nodes::new(5, Settings { repeats_writes: Repeats::IfGone, ..Settings::default() });
+    nodes.sees(3, &[1, 2, 3, 4]);
+    nodes.up_unseen(&[0, 2, 3, 4]);
+    nodes.ask(3, set("first"));
+    nodes.sees(3, &ALL);
+    nodes.ask(3, set("second"));
+    let answers = nodes.answers_of(|nodes| {
+        nodes.up(&[0, 2, 3, 4]);
+        nodes.pass_time(10);
+    });
+    assert!(matches!(answers[..], [(_, Answer::Written(_)), (_, Answer::Written(_))]), "{answers:?}");
+    assert_eq!(shown(&nodes.ask(0, get())), "second");
+}
+
+#[test]
+fn nothing_waits_where_the_way_stays() {
+    let mut nodes = Nodes::new(5, Settings::default());
+    nodes.handle(3, Event::Client(RequestId(98), set("slow")));
+    nodes.sees(3, &[0, 1, 2, 3]);
+    assert_eq!(nodes.ask(3, request("other", Operation::Write(Write::RemoveKey))).len(), 1);
+}

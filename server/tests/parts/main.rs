@@ -1,0 +1,6 @@
+//! Tests of parts of the server that start no process, linked as one program.
+
+mod engines;
+mod peer_format;
+mod resp_scanner;
+mod resp_scanner_agrees_with_redis_protocol;

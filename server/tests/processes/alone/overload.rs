@@ -1,0 +1,202 @@
+//! More than a node can take: said so, with nothing lost, and taken again once there is room.
+
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use crate::support::{Client, Process, request};
+
+/// A test that floods the disk would have the syncs of another outlast its timeouts.
+fn alone_on_the_disk() -> MutexGuard<'static, ()> {
+    static DISK: Mutex<()> = Mutex::new(());
+    DISK.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+#[test]
+fn one_client_too_many_is_told_so_and_let_go() {
+    let data = tempfile::tempdir().expect("a directory");
+    let node = Process::serve(data.path(), &["--maxclients", "3"]);
+    let mut clients: Vec<_> = (0..3).map(|_| node.client()).collect();
+    assert!(clients.iter_mut().all(|client| client.run("PING") == "PONG"));
+    let mut refused = node.client();
+    assert_eq!(refused.receive_text(), "ERR max number of clients reached");
+    assert!(refused.is_closed());
+    assert_eq!(clients[0].run("CONFIG SET maxclients 4"), "OK");
+    assert_eq!(node.client().run("PING"), "PONG");
+}
+
+/// The story: all of six who came in the same moment were let in, as none had been counted yet.
+#[test]
+fn of_many_who_come_at_once_no_more_are_let_in_than_may_be() {
+    let data = tempfile::tempdir().expect("a directory");
+    let node = Process::serve(data.path(), &["--maxclients", "3"]);
+    node.signal("STOP");
+    let mut clients: Vec<_> = (0..9).map(|_| node.client()).collect();
+    node.signal("CONT");
+    let is_served = |client: &mut Client| {
+        client.try_send(b"PING\r\n") && client.try_receive_text().is_some_and(|said| said == "PONG")
+    };
+    let served: Vec<bool> = clients.iter_mut().map(is_served).collect();
+    assert_eq!(served.iter().filter(|served| **served).count(), 3, "{served:?}");
+}
+
+/// Far more than the disk takes at once: what is refused says so, everything else is there, and so is room soon after.
+#[test]
+fn writes_beyond_the_disk_are_refused_and_no_other() {
+    let _alone = alone_on_the_disk();
+    let data = tempfile::tempdir().expect("a directory");
+    let flags = ["--backlog-bytes", "1048576", "--durability", "interval", "--workers", "1"];
+    let node = Process::serve(data.path(), &flags);
+    let (mut client, value) = (node.client(), vec![b'x'; 256 * 1024]);
+    let (mut taken, mut busy) = (Vec::new(), 0);
+    for round in 0..40 {
+        let keys: Vec<String> = (0..24).map(|n| format!("key-{round}-{n}")).collect();
+        let commands: Vec<u8> = keys.iter().flat_map(|key| request(&[b"SET", key.as_bytes(), &value])).collect();
+        client.send(&commands);
+        for key in keys {
+            match client.receive_text() {
+                said if said == "OK" => taken.push(key),
+                said => {
+                    assert!(said.starts_with("BUSY "), "{said}");
+                    busy += 1;
+                }
+            }
+        }
+    }
+    assert!(busy > 0, "the disk took everything: {} writes", taken.len());
+    assert!(!taken.is_empty());
+    client.until("SET later v", |said| said == "OK");
+    for key in &taken {
+        assert_eq!(client.run(&format!("STRLEN {key}")), "262144", "{key}");
+    }
+    assert_eq!(client.run("DBSIZE"), (taken.len() + 1).to_string());
+}
+
+/// So much of a command of 30 MB.
+fn half_a_command(node: &Process, mib: usize) -> Client {
+    let mut client = node.client();
+    client.send(b"*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$30000000\r\n");
+    client.send(&vec![b'x'; mib << 20]);
+    client
+}
+
+/// What clients have in buffers, each.
+fn buffered(list: &str) -> Vec<usize> {
+    list.split("tot-mem=").skip(1).filter_map(|rest| rest.split(' ').next()?.parse().ok()).collect()
+}
+
+/// Each of them keeps within its own limits.
+#[test]
+fn of_clients_with_too_much_in_buffers_the_one_with_the_most_is_sent_away() {
+    let data = tempfile::tempdir().expect("a directory");
+    let node = Process::serve(data.path(), &[]);
+    let (mut watcher, mut spared) = (node.client(), node.client());
+    assert_eq!(spared.run("CLIENT NO-EVICT ON"), "OK");
+    assert!(spared.run("CLIENT INFO").contains(" flags=e "));
+    assert_eq!(spared.run("RESET"), "RESET");
+    assert!(spared.run("CLIENT INFO").contains(" flags=N "));
+    assert_eq!(spared.run("CLIENT NO-EVICT ON"), "OK");
+    spared.send(b"*2\r\n$3\r\nGET\r\n$30000000\r\n");
+    spared.send(&vec![b'x'; 20 << 20]);
+    let (_little, mut much) = (half_a_command(&node, 1), half_a_command(&node, 12));
+    let all = watcher.until("CLIENT LIST", |list| buffered(list).iter().sum::<usize>() > 33 << 20);
+    let limit = buffered(&all).iter().sum::<usize>() + (1 << 20);
+    assert_eq!(watcher.run(&format!("CONFIG SET maxmemory-clients {limit}")), "OK");
+    let _more = half_a_command(&node, 5);
+    watcher.until("INFO stats", |stats| stats.contains("evicted_clients:1\r\n"));
+    assert!(much.is_closed());
+    watcher.until("CLIENT LIST", |list| buffered(list).len() == 4);
+}
+
+#[test]
+fn replies_that_a_client_does_not_take_are_among_what_it_has_in_buffers() {
+    let data = tempfile::tempdir().expect("a directory");
+    let node = Process::serve(data.path(), &[]);
+    let (mut watcher, mut reader) = (node.client(), node.client());
+    assert_eq!(node.client().call(&[b"SET".as_slice(), b"k", &vec![b'x'; 4 << 20]]), "OK");
+    assert_eq!(watcher.run("CONFIG SET maxmemory-clients 4000000"), "OK");
+    let id = reader.run("CLIENT ID");
+    assert!(watcher.run("CLIENT LIST").contains(&format!("id={id} ")));
+    reader.send(&request(&["GET", "k"]).repeat(8));
+    watcher.until("CLIENT LIST", |list| !list.contains(&format!("id={id} ")));
+    assert_eq!(watcher.run("GET absent"), "(nil)");
+}
+
+/// The story: 50,000 keys in one `MSET` were asked of the other nodes at once, and most requests ended before their turn
+/// came.
+#[test]
+fn a_command_of_very_many_keys_is_carried_out_in_a_cluster() {
+    const KEYS: usize = 50_000;
+    let _alone = alone_on_the_disk();
+    let data = tempfile::tempdir().expect("a directory");
+    let [a, b, _c] = support::three_nodes(data.path());
+    let keys: Vec<String> = (0..KEYS).map(|n| format!("key-{n}")).collect();
+    let pairs = keys.iter().flat_map(|key| [key.as_str(), "v"]);
+    let command: Vec<&str> = std::iter::once("MSET").chain(pairs).collect();
+    assert_eq!(a.client().call(&command), "OK");
+    assert_eq!(b.client().run("DBSIZE"), KEYS.to_string());
+}
+
+/// The story: a reply that came while its client had nothing else to do counted for ever, and idle clients were sent away.
+#[test]
+fn a_client_that_has_taken_its_replies_has_nothing_in_buffers() {
+    let _alone = alone_on_the_disk();
+    let data = tempfile::tempdir().expect("a directory");
+    let [a, b, c] = support::three_nodes(data.path());
+    assert_eq!(a.client().call(&[b"SET".as_slice(), b"k", &vec![b'x'; 4 << 20]]), "OK");
+    for node in [&a, &b, &c] {
+        let (mut watcher, mut reader) = (node.client(), node.client());
+        assert_eq!(reader.run("GET k").len(), 4 << 20);
+        watcher.until("CLIENT LIST", |list| buffered(list).iter().all(|bytes| *bytes < 1 << 20));
+    }
+}
+
+/// The story: six kilobytes of commands had a node build a reply of four gigabytes.
+#[test]
+fn a_short_request_does_not_multiply_a_long_value_without_end() {
+    let data = tempfile::tempdir().expect("a directory");
+    let node = Process::serve(data.path(), &["--in-memory"]);
+    let mut client = node.client();
+    assert_eq!(client.call(&["SET", "k", &"x".repeat(4 << 20)]), "OK");
+    assert!(client.run(&format!("MGET{}", " k".repeat(300))).ends_with("name each once"));
+    assert_eq!(client.run("MGET k none k").len(), 2 * (4 << 20) + "\n(nil)\n".len());
+    client.run("MULTI");
+    (0..40).for_each(|_| drop(client.run("GET k")));
+    client.run("INCR n");
+    let said = client.run("EXEC");
+    assert_eq!(said.lines().filter(|line| line.starts_with("ERR it was carried out")).count(), 8);
+    assert!(said.ends_with("\n1"));
+}
+
+#[test]
+fn what_a_client_has_the_node_keep_is_among_what_it_has_in_buffers() {
+    let data = tempfile::tempdir().expect("a directory");
+    let node = Process::serve(data.path(), &["--maxmemory-clients", "2000000"]);
+    for (first, command) in [("PING", "SUBSCRIBE"), ("PING", "WATCH"), ("MULTI", "GET")] {
+        let mut client = node.client();
+        client.run(first);
+        let is_answered = |n: usize| {
+            client.try_send(&request(&[command, &format!("{n:010000}")])) && client.try_receive_text().is_some()
+        };
+        let kept = (0..400).map(is_answered).take_while(|is_answered| *is_answered).count();
+        assert!((50..400).contains(&kept), "{command}: {kept}");
+    }
+}
+
+/// The story: one worker read a long value a thousand times for the connections of another, whose clients took nothing. What
+/// came while a reply was being written was not counted, and the node grew by three gigabytes.
+#[test]
+fn replies_of_another_worker_count_as_they_come() {
+    let data = tempfile::tempdir().expect("a directory");
+    let node = Process::serve(data.path(), &["--workers", "2", "--in-memory", "--maxmemory-clients", "100000000"]);
+    let mut watcher = node.client();
+    assert_eq!(watcher.call(&["SET", "k", &"x".repeat(4 << 20)]), "OK");
+    let mut readers: Vec<_> = (0..10).map(|_| node.client()).collect();
+    for reader in &mut readers {
+        reader.run("PING");
+        reader.send(&request(&["GET", "k"]).repeat(1_000));
+    }
+    std::thread::sleep(std::time::Duration::from_secs(3));
+    let status = std::fs::read_to_string(format!("/proc/{}/status", watcher.info("process_id"))).expect("Linux tells");
+    let most_kb =
+        status.lines().find_map(|line| line.strip_prefix("VmHWM:")?.trim().strip_suffix(" kB")?.parse::<u64>().ok());
+    assert!(most_kb.is_some_and(|kb| kb < 1_000_000), "{most_kb:?}");
+}
