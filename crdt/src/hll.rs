@@ -50,10 +50,34 @@ impl Default for Hll {
 impl Hll {
     /// Adds a thing, and gives the delta: nothing, if it changed nothing. O(1).
     pub fn add(&mut self, thing: &[u8]) -> Option<Self> {
-        let hash = xxh3_64(thing);
+        self.add_hash(xxh3_64(thing))
+    }
+
+    /// Adds a thing by a 64-bit hash of the caller's choice, and gives the delta. The low 14 bits select the register.
+    /// Sketches that are joined must use the same hash function, or a thing that is in both is counted twice. O(1).
+    pub fn add_hash(&mut self, hash: u64) -> Option<Self> {
         let register = (hash & (REGISTERS as u64 - 1)) as u16;
         let rank = ((hash >> PRECISION) | 1 << (64 - PRECISION)).trailing_zeros() as u8 + 1;
         self.raise(register, rank).then(|| Self { registers: Registers::Sparse(BTreeMap::from([(register, rank)])) })
+    }
+
+    /// Makes a sketch of the values of its registers, in their order. `None` unless there are 16,384 of them, each at
+    /// most 51.
+    ///
+    /// ```
+    /// let ranks = (0..16_384).map(|register| u8::from(register < 3));
+    /// assert_eq!(crdt::Hll::from_registers(ranks).map(|hll| hll.estimate()), Some(3));
+    /// assert_eq!(crdt::Hll::from_registers([1, 2, 3]), None);
+    /// ```
+    pub fn from_registers(ranks: impl IntoIterator<Item = u8>) -> Option<Self> {
+        let (mut hll, mut count) = (Self::default(), 0);
+        for (register, rank) in (0..=REGISTERS as u16).zip(ranks) {
+            if rank > 0 {
+                Self::is_possible(register, rank).then(|| hll.raise(register, rank))?;
+            }
+            count += 1;
+        }
+        (count == REGISTERS).then_some(hll)
     }
 
     /// About how many different things were added. O(registers).

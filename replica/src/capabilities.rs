@@ -8,8 +8,13 @@ use std::borrow::Cow;
 use serde::{Deserialize, Serialize};
 
 use crate::cluster::Gossip;
-use crate::message::{Message, Ticket};
-use crate::operation::{Operation, Read, Request};
+use crate::message::{Compared, Cursor, KeyState, Message, Ticket};
+use crate::operation::{Operation, Read, Request, Write};
+use crate::place::Place;
+
+/// The longest cell name that a node without [`Capabilities::LONG_NAMES`] is sent: with a key of 16 KiB it fits the
+/// 64 KiB that such a node's store takes as the key of a record.
+const SHORT_NAME_BYTES: usize = 40 * 1024;
 
 /// What a node can do: bits.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -47,6 +52,10 @@ impl Capabilities {
     pub const RELAYED: Self = Self(8192);
     /// It says who may take themselves for owners of a partition.
     pub const FORMERS: Self = Self(16_384);
+    /// It stores cells whose names are longer than 40 KiB.
+    pub const LONG_NAMES: Self = Self(32_768);
+    /// It lists keys that have only notes, and writes siblings of any kind of cell: what a complete backup needs.
+    pub const WHOLE_COPIES: Self = Self(65_536);
     /// Those of this program.
     pub const OURS: Self = Self(
         Self::READS_WITH_DIGEST.0
@@ -63,7 +72,9 @@ impl Capabilities {
             | Self::WATCHED.0
             | Self::TIMED.0
             | Self::RELAYED.0
-            | Self::FORMERS.0,
+            | Self::FORMERS.0
+            | Self::LONG_NAMES.0
+            | Self::WHOLE_COPIES.0,
     );
 
     /// Does it have all of these?
@@ -83,6 +94,9 @@ impl Message {
     /// What a node is sent that can do this: the message as it is, another in its place, or nothing.
     #[must_use]
     pub fn understood(&self, theirs: Capabilities) -> Option<Cow<'_, Self>> {
+        if !theirs.has(Capabilities::LONG_NAMES) && self.longest_name() > SHORT_NAME_BYTES {
+            return None;
+        }
         let reads_a_range = |request: &Request| matches!(request.operation, Operation::Read(Read::Within { .. }));
         let looks = |request: &Request| matches!(request.operation, Operation::Read(Read::Call(_)));
         let needed = match self {
@@ -115,6 +129,58 @@ impl Message {
             _ => Capabilities::default(),
         };
         theirs.has(needed).then_some(Cow::Borrowed(self))
+    }
+
+    /// The length of the longest cell name that the receiver would look up or store.
+    fn longest_name(&self) -> usize {
+        fn longest<T>(items: impl IntoIterator<Item = T>, length: impl Fn(T) -> usize) -> usize {
+            items.into_iter().map(length).max().unwrap_or(0)
+        }
+        let of_place = |place: &Place| if let Place::Cell(_, id) = place { id.name.len() } else { 0 };
+        let of_state = |state: &KeyState| longest(&state.cells, |(id, _)| id.name.len());
+        let of_cursor = |cursor: &Cursor| longest(&cursor.cell, |id| id.name.len());
+        let of_read = |read: &Read| match read {
+            Read::Cells(ids) => longest(ids, |id| id.name.len()),
+            Read::After { name, .. } | Read::Before { name, .. } | Read::Within { from: name, .. } => {
+                longest(name, |name| name.0.len())
+            }
+            Read::All | Read::Summary | Read::Slice { .. } | Read::Call(_) => 0,
+        };
+        let of_write = |write: &Write| match write {
+            Write::Put(_, cells) => longest(cells, |(name, _)| name.0.len()),
+            Write::Add(names) | Write::Remove(_, names) => longest(names, |name| name.0.len()),
+            Write::PutObserved(id, ..)
+            | Write::PutIfCurrent(id, ..)
+            | Write::RemoveObserved(id, _)
+            | Write::Increment(id, _)
+            | Write::IncrementBy(id, _) => id.name.len(),
+            Write::Set(_) | Write::RemoveKey | Write::Clear | Write::Call(_) => 0,
+        };
+        match self {
+            Message::Forward(_, request) | Message::ForwardRead(_, request, _) | Message::ForwardWrite(_, request) => {
+                match &request.operation {
+                    Operation::Read(read) => of_read(read),
+                    Operation::Write(write) => of_write(write),
+                    _ => 0,
+                }
+            }
+            Message::Fetch(_, _, _, read, _) => of_read(read),
+            Message::Delta(.., changes) | Message::DeltaFor(.., changes) | Message::DeltaWritten(.., changes) => {
+                longest(changes, |change| of_place(&change.place))
+            }
+            Message::FetchedState(_, _, state, _) => of_state(state),
+            Message::FetchedAside(_, _, Some(state)) => of_state(&state.0),
+            Message::Missing(_, missing) => longest(&missing.keys, of_state),
+            Message::Stream(_, cursor) => longest(cursor, of_cursor),
+            Message::Streamed(_, range) => {
+                longest(&range.keys, of_state).max(longest(&range.noted, |(place, _)| of_place(place)))
+            }
+            Message::Verify(_, comparison) => match &comparison.what {
+                Compared::States(states) => longest(states, of_state),
+                _ => 0,
+            },
+            _ => 0,
+        }
     }
 
     /// What says the same but for the picture by which the sender lives.
@@ -152,6 +218,32 @@ mod tests {
     #[test]
     fn both_have_what_each_has() {
         assert_eq!(Capabilities(0b101).common(Capabilities(0b110)), Capabilities(0b100));
+    }
+
+    /// Such a node's store would panic on the name.
+    #[test]
+    fn a_long_name_is_not_sent_to_a_node_that_cannot_store_it() {
+        let earlier = Capabilities(Capabilities::OURS.0 & !Capabilities::LONG_NAMES.0);
+        let partition = PartitionId::new(3).unwrap();
+        let actor = crate::Actor { node: crate::NodeId(uuid::Uuid::from_u128(1)), incarnation: crate::Incarnation(1) };
+        for (length, is_sent) in [(super::SHORT_NAME_BYTES, true), (super::SHORT_NAME_BYTES + 1, false)] {
+            let id = CellId::member(vec![b'm'; length]);
+            let place = crate::Place::Cell(b"key".to_vec(), id.clone());
+            let change = crate::Change { place, dot: crate::Dot::new(actor, 1), entry: None, seen: Default::default() };
+            let (key, residual, cells) =
+                (b"key".as_slice().into(), Default::default(), vec![(id.clone(), Default::default())]);
+            let state = crate::KeyState { key, residual, cells, whole: true, events: Vec::new() };
+            let add = Operation::Write(Write::Add(vec![id.name.clone().into()]));
+            for message in [
+                Message::Delta(Ticket(1), partition, Medium::Disk, vec![change]),
+                Message::Forward(Ticket(1), Request::new(partition, "key", add)),
+                Message::Fetch(Ticket(1), partition, state.key.clone(), Read::Cells(vec![id]), 0),
+                Message::FetchedState(Ticket(1), partition, Box::new(state), Default::default()),
+            ] {
+                assert_eq!(message.understood(earlier).is_some(), is_sent);
+                assert!(message.understood(Capabilities::OURS).is_some());
+            }
+        }
     }
 
     /// A node of an earlier release would end the link over a frame that it does not know.

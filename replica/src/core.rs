@@ -52,7 +52,8 @@ const SAY_AGAIN_MS: u64 = 60_000;
 #[derive(Debug)]
 #[expect(clippy::large_enum_variant, reason = "moved once into its queue and once out; a box would cost more")]
 enum Held {
-    Action(Action),
+    /// An action, with the weight of the answer that it carries.
+    Action(Action, #[expect(dead_code, reason = "it weighs until it is dropped")] Option<Weight>),
     /// This node holds the write, too.
     OwnWrite(Ticket, Medium),
     /// Where this node stands itself.
@@ -137,6 +138,7 @@ impl Core {
             partition.answer_bytes = settings.answer_bytes;
             partition.cell_bytes = settings.cell_bytes;
             partition.state_bytes = settings.state_bytes;
+            partition.request_bytes = settings.request_bytes;
             partition.keep_orders_within(orders.clone());
             partitions[usize::from(id.number())] = Some(Box::new(partition));
         }
@@ -192,10 +194,10 @@ impl Core {
 
     /// Changes what the shell decides, from the next event on.
     pub fn set(&mut self, settings: Settings) {
-        let limits = (settings.cell_bytes, settings.state_bytes);
-        if limits != (self.settings.cell_bytes, self.settings.state_bytes) {
+        let limits = (settings.cell_bytes, settings.state_bytes, settings.request_bytes);
+        if limits != (self.settings.cell_bytes, self.settings.state_bytes, self.settings.request_bytes) {
             for partition in self.partitions.iter_mut().flatten() {
-                (partition.cell_bytes, partition.state_bytes) = limits;
+                (partition.cell_bytes, partition.state_bytes, partition.request_bytes) = limits;
             }
         }
         if settings.stand_in_bytes > self.settings.stand_in_bytes {
@@ -318,7 +320,7 @@ impl Core {
         let later = self.held.split_off(&BatchSeq(seq.0 + 1));
         for held in std::mem::replace(&mut self.held, later).into_values().flatten() {
             match held {
-                Held::Action(action) => step.out.push(action),
+                Held::Action(action, _) => step.out.push(action),
                 Held::OwnWrite(ticket, medium) => self.on_held(step, self.me.node, ticket, medium, None),
                 Held::OwnReport(ticket, report) => self.on_inspected(step, self.me.node, ticket, *report),
             }
@@ -571,7 +573,10 @@ impl Core {
 
     fn release(&mut self, step: &mut Step<'_>, until: Until, action: Action) {
         match self.waits_for(until) {
-            Some(seq) => self.hold(seq, Held::Action(action)),
+            Some(seq) => {
+                let weight = self.scales.weigh_action(&action);
+                self.hold(seq, Held::Action(action, weight));
+            }
             None => step.out.push(action),
         }
     }

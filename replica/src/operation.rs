@@ -7,6 +7,7 @@ use crdt::{Decimal, reading};
 use serde::{Deserialize, Serialize};
 
 use crate::id::{Context, Dot, NodeId, PartitionId, Seen};
+use crate::partition::CELL_BYTES;
 use crate::place::{CellId, CellKind, Counts};
 use crate::quorum::{Part, Quorum, Receipt};
 use crate::record::{CellState, KeyHash};
@@ -381,6 +382,22 @@ pub struct Found {
 }
 
 impl Answer {
+    /// The size of its names and values, as [`Settings::request_bytes`](crate::Settings::request_bytes) counts them.
+    #[must_use]
+    pub fn size_bytes(&self) -> usize {
+        let of_found = |found: &Found| {
+            let cells = found.cells.iter().map(|(id, cell)| CELL_BYTES + id.name.len() + cell.value_bytes());
+            cells.sum::<usize>() + found.said.0.len()
+        };
+        match self {
+            Answer::Found(found) => of_found(found),
+            Answer::Said(found, said) => of_found(found) + said.0.len(),
+            Answer::Written(written) => written.said.0.len(),
+            Answer::Page(keys, ..) => keys.iter().map(|(key, _)| CELL_BYTES + key.0.len()).sum(),
+            _ => 0,
+        }
+    }
+
     /// Who has looked through the partition, if this is an answer of that kind.
     #[must_use]
     pub fn covered_by(&self) -> Option<&Receipt> {
@@ -526,7 +543,7 @@ pub enum Failure {
     Store(StoreError),
     /// The application tried to write where it may only look.
     LooksOnly,
-    /// A sweep comes to more than may be held.
+    /// A request or a sweep needs more memory than it may take.
     TooMuch {
         /// How much that is.
         limit_bytes: u64,

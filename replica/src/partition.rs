@@ -22,6 +22,7 @@ mod lately;
 mod log;
 mod lost;
 mod map;
+mod meter;
 mod noted;
 mod order;
 mod over;
@@ -38,6 +39,7 @@ pub use incorporate::MergeNote;
 pub(crate) use inspect::KeyView;
 pub use introduced::introduce_anew;
 pub use keys::{Keys, Start, VisitCell};
+pub(crate) use meter::CELL_BYTES;
 pub use noted::{Noted, WriteNote};
 pub(crate) use order::Budget;
 pub(crate) use sync::Backlog;
@@ -135,6 +137,7 @@ pub(crate) struct Partition {
     pub(crate) answer_bytes: usize,
     pub(crate) cell_bytes: u64,
     pub(crate) state_bytes: usize,
+    pub(crate) request_bytes: usize,
     meta: Meta,
     /// Who the numbers in its records are.
     names: Names,
@@ -201,6 +204,7 @@ impl Partition {
             answer_bytes: usize::MAX,
             cell_bytes: u64::MAX,
             state_bytes: usize::MAX,
+            request_bytes: usize::MAX,
             meta,
             names,
             others: Vec::new(),

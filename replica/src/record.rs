@@ -67,6 +67,11 @@ impl CellState {
         self.live.iter().map(|(_, entry)| 64 + payload_bytes(entry)).sum()
     }
 
+    /// The total length of the values of its siblings.
+    pub(crate) fn value_bytes(&self) -> usize {
+        self.live.iter().map(|(_, entry)| value_bytes(entry)).sum()
+    }
+
     /// When the key ends, in milliseconds since 1970, by its [deadline cell](CellKind::Deadline): of concurrent
     /// deadlines the latest; one of them that says [`NEVER`] beats all.
     #[must_use]
@@ -75,6 +80,14 @@ impl CellState {
         let each = siblings.iter().map(|sibling| crdt::reading::parse_integer(&sibling.value));
         let latest = each.collect::<Option<Vec<i64>>>()?.into_iter().max()?;
         Some(u64::try_from(latest).unwrap_or(0))
+    }
+}
+
+/// The length of the value that an entry holds; 0 if it holds none.
+pub(crate) fn value_bytes(entry: &Entry) -> usize {
+    match &entry.content {
+        Content::Value { bytes, .. } => bytes.len(),
+        _ => 0,
     }
 }
 

@@ -79,6 +79,8 @@ pub(crate) struct Txn<'s> {
     edits: Edits,
     /// Since the first mark that edits came before: what there was of each that was changed, oldest first.
     replaced: Option<Vec<Replaced>>,
+    /// The size of the records that it has put and still holds.
+    put_bytes: usize,
 }
 
 /// A key, and what edit there was of it, if any.
@@ -90,7 +92,7 @@ pub(crate) struct Mark(Option<usize>);
 
 impl<'s> Txn<'s> {
     pub(crate) fn new(store: &'s dyn Store, edits: Edits) -> Self {
-        Self { store, edits, replaced: None }
+        Self { store, edits, replaced: None, put_bytes: 0 }
     }
 
     /// Where it is now, to come back to.
@@ -120,13 +122,24 @@ impl<'s> Txn<'s> {
     }
 
     fn edit(&mut self, key: Vec<u8>, edit: Option<Vec<u8>>) {
+        let key_bytes = key.len();
+        let size = |edit: &Option<Vec<u8>>| edit.as_ref().map_or(0, |record| key_bytes + record.len());
+        self.put_bytes += size(&edit);
         match &mut self.replaced {
             Some(replaced) => {
                 let before = self.edits.insert(key.clone(), edit);
                 replaced.push((key, before));
             }
-            None => drop(self.edits.insert(key, edit)),
+            None => {
+                let freed = self.edits.insert(key, edit).as_ref().map_or(0, size);
+                self.put_bytes = self.put_bytes.saturating_sub(freed);
+            }
         }
+    }
+
+    /// The size of the records that it has put and still holds, those kept for [`Txn::go_back`] included.
+    pub(crate) fn put_bytes(&self) -> usize {
+        self.put_bytes
     }
 
     pub(crate) fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, StoreError> {

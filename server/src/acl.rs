@@ -15,7 +15,7 @@ mod selector;
 mod user;
 
 use std::collections::BTreeMap;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError, RwLock};
 
 pub(crate) use catalog::{CATEGORIES, Catalog, CommandId};
@@ -64,17 +64,13 @@ impl Acl {
         let acl = Self { users, default, without_file: definition, changes, file, log: AclLog::default() };
         if let Some(path) = &acl.file {
             let read = file::read(path).map_err(|why| Error::Acl(path.clone(), why))?;
-            acl.replace(read);
-            match &options.requirepass {
-                Some(_) if acl.is_open() => {
-                    let why =
-                        "its user default needs no password, and --requirepass gives him one: leave one of the two out";
-                    return Err(Error::Setting(path.display().to_string(), why.to_owned()));
-                }
-                Some(password) if acl.authenticate(DEFAULT.as_bytes(), password.as_bytes()).is_none() => {
-                    tracing::warn!("--requirepass lets nobody in: the user default is as {} says", path.display());
-                }
-                _ => {}
+            acl.take_file(read, path).map_err(|why| Error::Setting(path.display().to_string(), why))?;
+            if options
+                .requirepass
+                .as_ref()
+                .is_some_and(|it| acl.authenticate(DEFAULT.as_bytes(), it.as_bytes()).is_none())
+            {
+                tracing::warn!("--requirepass lets nobody in: the user default is as {} says", path.display());
             }
         }
         Ok(acl)
@@ -168,7 +164,23 @@ impl Acl {
     /// Reads the file again; says who is gone, or is another now.
     pub(crate) fn load(&self) -> Result<Vec<String>, String> {
         let path = self.file.as_ref().ok_or(NO_FILE)?;
-        let read = file::read(path)?;
+        self.take_file(file::read(path)?, path)
+    }
+
+    /// Applies the users of the file, unless that would undo `--requirepass`. Warns if it leaves the node open.
+    fn take_file(&self, read: BTreeMap<String, Definition>, path: &Path) -> Result<Vec<String>, String> {
+        if read.get(DEFAULT).unwrap_or(&self.without_file).is_open() {
+            if !self.without_file.is_open() {
+                return Err(
+                    "its user default needs no password, and --requirepass gives him one: leave one of the two out"
+                        .to_owned(),
+                );
+            }
+            tracing::warn!(
+                "{} leaves the user default without a password, so clients need not authenticate: add the line `user default off`, or `user default on >PASSWORD ~* &* +@all`",
+                path.display()
+            );
+        }
         Ok(self.replace(read))
     }
 

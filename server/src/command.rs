@@ -19,6 +19,7 @@ mod entropy;
 mod events;
 mod expiry;
 mod explain;
+mod export;
 mod faults;
 mod geo;
 mod hashes;
@@ -54,21 +55,24 @@ use std::sync::{Arc, OnceLock};
 
 use replica::{Failure, Keys};
 
+pub(crate) use acl::reload as reload_acl;
 pub use arguments::Arguments;
 pub(crate) use categories::{categories, categories_of_sub};
 pub(crate) use entropy::BEHIND_EVENTS;
 pub(crate) use events::{around_call, around_write};
-pub(crate) use hyperloglog::MAGIC as HYPERLOGLOG;
+pub(crate) use export::{kind_named, page_of_all_keys};
+pub(crate) use hyperloglog::is_redis_sketch;
 pub use modes::Mode;
 pub(crate) use permits::check_words;
 use refusal::{Done, Refused, first_refusal, refusal};
-use requests::{call, check_cells, everywhere, names, read, read_kind, request, shown, write};
-pub(crate) use requests::{check_cells_of, check_name, check_value};
+use requests::{call, check_cells, check_length, everywhere, names, read, read_kind, request, shown, write};
+pub(crate) use requests::{check_cells_of, check_member, check_name, check_value};
 pub(crate) use scripting::{Reach, Script, carry_out_script, source_bytes};
 use subcommands::begin_sub;
 pub(crate) use subcommands::subcommands;
 pub use tracking::Choice as Tracking;
 
+use crate::config::MAX_NAME_BYTES;
 use crate::gather::Step;
 use crate::latency::{Family, is_same};
 use crate::node::Node;
@@ -289,6 +293,7 @@ pub(crate) fn all() -> impl Iterator<Item = &'static Command> {
         pubsub::COMMANDS,
         server::COMMANDS,
         causal::COMMANDS,
+        export::COMMANDS,
         with::COMMANDS,
         entropy::COMMANDS,
         faults::COMMANDS,
@@ -513,7 +518,7 @@ fn unknown(arguments: &Arguments<'_>) -> Reply {
 /// Carries one command out on the keys of a partition: the client's only one, or one of a transaction.
 ///
 /// # Errors
-/// [`Failure::Store`]: nothing of the batch may stay.
+/// The store failed, the call is over its memory limit, or a script was stopped: nothing of the batch may stay.
 pub(crate) fn carry_out(
     arguments: &Arguments<'_>,
     keys: &mut Keys<'_, '_>,
@@ -552,14 +557,21 @@ pub(crate) fn carry_out(
             String::from_utf8_lossy(&key[..key.len().min(64)])
         )));
     }
-    events::around(command, arguments, keys, |keys| match (command.there, command.here) {
+    if let Some(refused) = named.iter().find_map(|key| check_length(key, MAX_NAME_BYTES).err()) {
+        return Ok(refused);
+    }
+    let held_bytes = keys.charged_bytes();
+    let reply = events::around(command, arguments, keys, |keys| match (command.there, command.here) {
         (Some(run), _) => run(arguments, keys, node).or_else(|refused| refused.into_reply(node)),
         (None, Some(run)) => {
             let step = run(arguments, &mut session(), node);
             take_steps(step, keys, node)
         }
         (None, None) => Err(Failure::NotUnderstood),
-    })
+    })?;
+    // What the command read is freed by now. Its reply is held until the call ends.
+    keys.set_charged_bytes(held_bytes + reply.size_bytes())?;
+    Ok(reply)
 }
 
 /// The members of a sorted set, with scores, that a `ZRANGE` of these arguments would show.

@@ -1,12 +1,13 @@
 //! What an operator chooses: flags at the start, and `CONFIG GET`/`SET` while the node runs.
 
+use std::ffi::OsStr;
 use std::fmt::{Display, Formatter};
 use std::net::{SocketAddr, ToSocketAddrs as _};
 use std::ops::RangeInclusive;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use clap::builder::NonEmptyStringValueParser;
+use clap::builder::{NonEmptyStringValueParser, StringValueParser, TypedValueParser};
 use clap::{Args, ValueEnum};
 
 use crate::configuration::InForce;
@@ -18,7 +19,7 @@ use crate::place::Place;
 use crate::recovery::WhenDamaged;
 use crate::tls::TlsOptions;
 
-/// The greatest key, member or field: what the storage takes as a record's key, with room to spare.
+/// The longest key, channel, consumer group or consumer. Members and fields may be as long as values.
 pub const MAX_NAME_BYTES: u64 = 16 * 1024;
 /// The greatest value that can be allowed: several siblings of it still fit one message between nodes.
 pub const MAX_VALUE_BYTES: u64 = 32 * 1024 * 1024;
@@ -35,6 +36,7 @@ const LOG_BYTES: RangeInclusive<u64> = 1 << 20..=1 << 40;
 const TIMEOUT_MS: RangeInclusive<u64> = 10..=600_000;
 const VALUE_BYTES: RangeInclusive<u64> = 1..=MAX_VALUE_BYTES;
 const KEY_BYTES: RangeInclusive<u64> = 1..=MAX_NAME_BYTES;
+const COMMAND_BYTES: RangeInclusive<u64> = 1 << 20..=1 << 40;
 const SCRIPT_MS: RangeInclusive<u64> = 1..=60_000;
 const ACL_LOG_ENTRIES: RangeInclusive<u64> = 0..=100_000;
 const TRACKED_KEYS: RangeInclusive<u64> = 1..=100_000_000;
@@ -54,11 +56,12 @@ pub enum Placement {
     Planned,
 }
 
-/// `HOST:PORT`, the host being an address or a name that is known here; its first IPv4 address, or else its first one.
+/// `HOST:PORT`, or a port on this machine. Of a name, the first IPv4 address is taken, or else the first address.
 ///
 /// # Errors
 /// What is wrong with it.
 pub(crate) fn resolved(place: &str) -> Result<SocketAddr, String> {
+    let place = &*crate::place::with_host(place);
     let no_address = match place.parse() {
         Ok(address) => return Ok(address),
         Err(why) if Place::with_port(place).is_err() => {
@@ -69,6 +72,41 @@ pub(crate) fn resolved(place: &str) -> Result<SocketAddr, String> {
     let addresses: Vec<SocketAddr> = place.to_socket_addrs().map_err(|_| no_address.clone())?.collect();
     let by_ipv4 = addresses.iter().find(|address| address.is_ipv4());
     by_ipv4.or(addresses.first()).copied().ok_or(no_address)
+}
+
+/// Checks the name of a node or zone, which appears in logs, tables, headers and `INFO`.
+///
+/// # Errors
+/// It has a control character.
+pub(crate) fn check_label(name: &str) -> Result<String, String> {
+    match name.chars().find(|character| logs::is_control(*character)) {
+        Some(found) => {
+            Err(format!("a name must not contain control characters, and this has U+{:04X}", u32::from(found)))
+        }
+        None => Ok(name.to_owned()),
+    }
+}
+
+/// Parses a flag with [`check_label`]. Unlike a plain function, it does not echo a refused value unescaped.
+#[derive(Clone)]
+pub(crate) struct Label;
+
+impl TypedValueParser for Label {
+    type Value = String;
+
+    fn parse_ref(
+        &self,
+        command: &clap::Command,
+        flag: Option<&clap::Arg>,
+        value: &OsStr,
+    ) -> Result<String, clap::Error> {
+        let name = StringValueParser::new().parse_ref(command, flag, value)?;
+        check_label(&name).map_err(|why| {
+            let flag = flag.and_then(clap::Arg::get_long).unwrap_or_default();
+            let message = format!("invalid value '{}' for '--{flag}': {why}\n", logs::one_line(&name));
+            clap::Error::raw(clap::error::ErrorKind::ValueValidation, message)
+        })
+    }
 }
 
 /// The flags of `dotted serve`. Each is a setting of the configuration file and of the environment as well, by its own
@@ -121,7 +159,7 @@ pub struct ServeOptions {
     #[arg(long, value_enum, default_value_t = Durability::Always)]
     pub durability: Durability,
     /// What people call this node [default: its peer address].
-    #[arg(long)]
+    #[arg(long, value_parser = Label)]
     pub name: Option<String>,
     /// Replicas of each partition, decided by the first node of a cluster.
     #[arg(long, default_value_t = replica::DEFAULT_REPLICAS, value_parser = clap::value_parser!(u8).range(1..=9))]
@@ -144,10 +182,10 @@ pub struct ServeOptions {
     /// Worker threads, each with its share of the partitions [default: half the cores].
     #[arg(long, value_parser = clap::value_parser!(u16).range(1..=256))]
     pub workers: Option<u16>,
-    /// The greatest value, in bytes.
+    /// The longest value, member or field, in bytes.
     #[arg(long, default_value_t = 16 * 1024 * 1024, value_name = "BYTES", value_parser = clap::value_parser!(u64).range(VALUE_BYTES))]
     pub max_value_bytes: u64,
-    /// The greatest key, member or field, in bytes.
+    /// The longest key, channel, consumer group or consumer, in bytes.
     #[arg(long, default_value_t = MAX_NAME_BYTES, value_name = "BYTES", value_parser = clap::value_parser!(u64).range(KEY_BYTES))]
     pub max_key_bytes: u64,
     /// Nodes that must answer a read; 0: the majority of the owners. This and what follows up to the flags of how a
@@ -184,8 +222,12 @@ pub struct ServeOptions {
     /// When a request fails for want of owners.
     #[arg(long, default_value_t = 2_000, value_name = "MS", value_parser = clap::value_parser!(u64).range(TIMEOUT_MS))]
     pub timeout_ms: u64,
-    /// When a script is stopped.
-    #[arg(long, default_value_t = 1_000, value_name = "MS", value_parser = clap::value_parser!(u64).range(SCRIPT_MS))]
+    /// How many bytes one command, transaction or script may read for its reply, and how many it may write. One that
+    /// needs more is refused and changes nothing.
+    #[arg(long, default_value_t = 256 * 1024 * 1024, value_name = "BYTES", value_parser = clap::value_parser!(u64).range(COMMAND_BYTES))]
+    pub command_memory_bytes: u64,
+    /// A script that runs longer than this is stopped, and its writes are rolled back.
+    #[arg(long, default_value_t = 5_000, value_name = "MS", value_parser = clap::value_parser!(u64).range(SCRIPT_MS))]
     pub lua_time_limit: u64,
     /// From how many microseconds on a command is in the slow log; -1: none is.
     #[arg(long, default_value_t = 10_000, value_name = "MICROSECONDS", allow_hyphen_values = true, value_parser = parse_or_never)]
@@ -366,10 +408,12 @@ pub struct Config {
     pub log_max_bytes: Setting,
     /// When a request fails for want of owners.
     pub timeout_ms: Setting,
-    /// The greatest value.
+    /// The longest value, member or field.
     pub max_value_bytes: Setting,
-    /// The greatest key, member or field.
+    /// The longest key, channel, consumer group or consumer.
     pub max_key_bytes: Setting,
+    /// How many bytes one command may read for its reply, and how many it may write.
+    pub command_bytes: Setting,
     /// After how many milliseconds a script is stopped.
     pub script_ms: Setting,
     /// From how many microseconds on a command is in the slow log.
@@ -411,6 +455,7 @@ impl Config {
             timeout_ms: setting("timeout-ms", options.timeout_ms, TIMEOUT_MS),
             max_value_bytes: setting("max-value-bytes", options.max_value_bytes, VALUE_BYTES),
             max_key_bytes: setting("max-key-bytes", options.max_key_bytes, KEY_BYTES),
+            command_bytes: setting("command-memory-bytes", options.command_memory_bytes, COMMAND_BYTES),
             script_ms: setting("lua-time-limit", options.lua_time_limit, SCRIPT_MS),
             slow_micros: setting("slowlog-log-slower-than", options.slowlog_log_slower_than, 0..=NEVER),
             acl_log_entries: setting("acllog-max-len", options.acllog_max_len, ACL_LOG_ENTRIES),
@@ -423,7 +468,12 @@ impl Config {
         }
     }
 
-    /// Everything that can be changed.
+    /// Every setting that `CONFIG SET` changes.
+    pub fn all(&self) -> impl Iterator<Item = &Setting> {
+        self.settings().into_iter().chain([&self.command_bytes])
+    }
+
+    /// The settings of release 0.1.0. The length is part of the type, so later ones are in [`Config::all`] only.
     pub fn settings(&self) -> [&Setting; 21] {
         [
             &self.read_quorum,

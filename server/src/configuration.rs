@@ -147,7 +147,8 @@ impl File {
     /// # Errors
     /// [`Error::File`] if it cannot be read, [`Error::Setting`] with the line for what is no setting, or no value of one.
     pub fn read(path: &Path, command: &Command) -> Result<Self, Error> {
-        let text = std::fs::read_to_string(path).map_err(|why| Error::File(path.to_owned(), why))?;
+        let text = crate::files::read_text(path).and_then(|text| std::io::read_to_string(&text[..]));
+        let text = text.map_err(|why| Error::File(path.to_owned(), why))?;
         let path = path.display().to_string();
         let line_of = |at: usize| text.get(..at).unwrap_or_default().matches('\n').count() + 1;
         let wrong = |at: usize, why: String| Error::Setting(format!("{path}, line {}", line_of(at)), why);

@@ -41,6 +41,10 @@ pub fn run(options: &DemoOptions) -> Result<(), Error> {
     let mut out = std::io::stdout();
     // Nobody may be reading; the nodes run all the same.
     let _ = writeln!(out, "{}", banner(options));
+    if matches!(env!("BUILD_OPT_LEVEL"), "0" | "1") {
+        let _ =
+            writeln!(out, "This build compiles quickly and runs several times slower. Use --release to measure speed.");
+    }
     let _ = out.flush();
     loop {
         std::thread::sleep(Duration::from_millis(200));

@@ -9,7 +9,7 @@ use crdt::reading;
 use replica::{ByteString, CellId, CellKind, CellState, Failure, Found, Keys, Position, Write};
 use serde::{Deserialize, Serialize};
 
-use crate::command::{check_cells_of, check_name, check_value};
+use crate::command::{check_cells_of, check_member, check_value};
 use crate::node::Node;
 use crate::resp::{DoubleText, Reply, parse_integer};
 use crate::stream::{self, EntryId, group};
@@ -124,19 +124,19 @@ impl Dump {
             Contents::String(value) => check_value(node, &value.0)?,
             Contents::Set(members) => {
                 cells = members.len();
-                members.iter().try_for_each(|member| check_name(node, &member.0))?;
+                members.iter().try_for_each(|member| check_member(node, &member.0))?;
             }
             Contents::Hash(fields) => {
                 cells = fields.len();
                 let both = |(field, value): &(ByteString, ByteString)| {
-                    check_name(node, &field.0).and_then(|()| check_value(node, &value.0))
+                    check_member(node, &field.0).and_then(|()| check_value(node, &value.0))
                 };
                 fields.iter().try_for_each(both)?;
             }
             Contents::Sorted(members) => {
                 cells = members.len();
                 scores_are_numbers = members.iter().all(|(_, score)| !score.is_nan());
-                members.iter().try_for_each(|(member, _)| check_name(node, &member.0))?;
+                members.iter().try_for_each(|(member, _)| check_member(node, &member.0))?;
             }
             Contents::List(elements) => {
                 cells = elements.len();

@@ -16,6 +16,7 @@ mod envelope;
 mod fjall;
 mod journal;
 mod ledger;
+mod long_keys;
 mod manifest;
 mod memory;
 mod mend;
@@ -40,6 +41,7 @@ pub use self::salvage::Loss;
 
 use self::checked::Checked;
 use self::ledger::Ledger;
+use self::long_keys::LongKeys;
 use crate::error::Error;
 
 /// Which engine keeps the records.
@@ -243,7 +245,7 @@ pub fn open(kind: EngineKind, directory: &Path) -> Result<Arc<dyn Engine>, Error
     }
     let ledger = Ledger::open(&path)?;
     let opened = open_checked(kind, &path, ledger);
-    opened.map(|engine| Arc::new(engine) as Arc<dyn Engine>).map_err(|error| Error::of_records(&path, error))
+    opened.map(|engine| LongKeys::over(Arc::new(engine))).map_err(|error| Error::of_records(&path, error))
 }
 
 /// Makes empty records. Under their name only when they are whole: a process that is killed meanwhile leaves nothing that

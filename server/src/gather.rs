@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 use replica::{Answer, Failure, Operation, PartitionId, Request, Write};
 use smallvec::SmallVec;
 
+use crate::budget::Budget;
 use crate::clients::Client;
 use crate::connection::{Outbox, SlotId};
 use crate::crowd::Turn;
@@ -197,17 +198,21 @@ pub struct Gather {
     answers: RefCell<Vec<Option<Answer>>>,
     missing: Cell<usize>,
     finish: Cell<Option<Finish>>,
+    pub(crate) budget: Budget,
 }
 
 /// Carries out a command that asks for much.
-async fn by_and_by(mut requests: Vec<Request>, mut finish: Finish, seen: Option<Seen>, node: &Arc<Node>) -> Reply {
+async fn by_and_by(mut step: Step, mut budget: Budget, seen: Option<Seen>, node: &Arc<Node>) -> Reply {
     loop {
-        let answers = Seen::ask_all(seen.as_ref(), node, requests).await;
-        (requests, finish) = match finish(answers, node) {
-            Step::Reply(reply) => return reply,
+        step = match step {
+            Step::Reply(reply) => return budget.finish(reply),
             Step::Replies(replies) => return Reply::Array(replies),
             Step::Wait(future) => return future.await,
-            Step::Ask(requests, finish) => (requests, finish),
+            Step::Ask(requests, finish) => {
+                let answers;
+                (answers, budget) = budget.ask_all(seen.as_ref(), node, requests).await;
+                finish(answers, node)
+            }
         };
     }
 }
@@ -215,8 +220,13 @@ async fn by_and_by(mut requests: Vec<Request>, mut finish: Finish, seen: Option<
 impl Gather {
     /// Carries a step out; its reply goes where the command began.
     pub fn start(step: Step, begun: Begun, node: &Arc<Node>, worker: &WorkerRef) {
+        Self::go_on(step, begun, Budget::of(node), node, worker);
+    }
+
+    /// Executes a step of a command with what is left of its budget.
+    fn go_on(step: Step, begun: Begun, budget: Budget, node: &Arc<Node>, worker: &WorkerRef) {
         match step {
-            Step::Reply(reply) => begun.end(&[reply], node),
+            Step::Reply(reply) => begun.end(&[budget.finish(reply)], node),
             // What channels a client follows it is told, whatever it wants answered.
             Step::Replies(replies) => {
                 let is_told = replies.iter().all(|reply| matches!(reply, Reply::Push(_)));
@@ -237,14 +247,14 @@ impl Gather {
                 begun.outbox.wait(begun.slot, begun.protocol, reply);
             }
             Step::Ask(requests, finish) if requests.is_empty() => {
-                Self::start(finish(Vec::new(), node), begun, node, worker);
+                Self::go_on(finish(Vec::new(), node), begun, budget, node, worker);
             }
             // What follows on the connection waits for it. Begun is begun, should the client go meanwhile.
             Step::Ask(requests, finish) if requests.len() > AT_ONCE => {
                 let (outbox, slot, protocol) = (Rc::clone(&begun.outbox), begun.slot, begun.protocol);
                 let node = Arc::clone(node);
                 let all = tokio::task::spawn_local(async move {
-                    let reply = by_and_by(requests, finish, begun.seen.clone(), &node).await;
+                    let reply = by_and_by(Step::Ask(requests, finish), budget, begun.seen.clone(), &node).await;
                     begun.note(std::slice::from_ref(&reply), &node);
                     begun.is_heard.then_some(reply)
                 });
@@ -258,7 +268,8 @@ impl Gather {
                 if let [request] = requests.as_slice()
                     && let Some(answer) = worker.read_alone(request, begun.now)
                 {
-                    return Self::start(finish(vec![answer], node), begun, node, worker);
+                    let next = finish(vec![budget.admit(answer)], node);
+                    return Self::go_on(next, begun, budget, node, worker);
                 }
                 let seen = begun.seen.clone().map(|seen| {
                     let partitions = requests.iter().map(|request| request.partition);
@@ -272,6 +283,7 @@ impl Gather {
                     answers: RefCell::new(requests.iter().map(|_| None).collect()),
                     missing: Cell::new(requests.len()),
                     finish: Cell::new(Some(finish)),
+                    budget,
                 });
                 for (place, request) in requests.into_iter().enumerate() {
                     worker.ask(request, &gather, place);
@@ -294,7 +306,7 @@ impl Gather {
             begun.now = Instant::now();
             begun.turn.crowd().note(begun.now.duration_since(begun.at));
             let answers = self.answers.take().into_iter().flatten().collect();
-            let next = finish(answers, &self.node);
+            let (next, budget) = (finish(answers, &self.node), self.budget.next_round());
             let walks = next.asks_only(|operation| matches!(operation, Operation::Scan { .. }));
             if walks && begun.client.has_left() {
                 // Nobody reads what it would come to.
@@ -303,11 +315,11 @@ impl Gather {
                 let (node, worker) = (Arc::clone(&self.node), worker.clone());
                 tokio::task::spawn_local(async move {
                     tokio::task::yield_now().await;
-                    Self::start(next, begun, &node, &worker);
+                    Self::go_on(next, begun, budget, &node, &worker);
                     worker.end_turn();
                 });
             } else {
-                Self::start(next, begun, &self.node, worker);
+                Self::go_on(next, begun, budget, &self.node, worker);
             }
         }
     }

@@ -5,6 +5,7 @@
 
 mod commands;
 mod guard;
+mod headers;
 mod json;
 mod keys;
 mod operations;
@@ -46,7 +47,7 @@ const CONNECTIONS: usize = 1_024;
 /// How long a client may take nothing of an answer.
 const WRITE_TIME: Duration = Duration::from_secs(30);
 /// What a client of another machine is told where it may not be.
-const DENIED: &str = "HTTP/1.1 403 Forbidden\r\ncontent-type: application/json\r\nconnection: close\r\n\r\n\
+const DENIED: &str = "HTTP/1.1 403 Forbidden\r\ncontent-type: application/json\r\ncache-control: no-store\r\nconnection: close\r\n\r\n\
     {\"error\":\"DENIED\",\"message\":\"this node asks for no password and so takes connections of its own machine only: \
     start it with --requirepass, or with --unprotected\"}";
 /// How long the head of a request may take, and where half of all connections are taken: others wait for one.

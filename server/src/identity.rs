@@ -53,7 +53,7 @@ impl Identity {
 /// [`Error::DirectoryInUse`] if another process has it, [`Error::Directory`] if it cannot be made.
 pub fn lock(directory: &Path) -> Result<File, Error> {
     let failed = |why| Error::Directory(directory.to_owned(), why);
-    std::fs::create_dir_all(directory).map_err(failed)?;
+    crate::files::create_private_directory(directory).map_err(failed)?;
     let file = File::options().create(true).truncate(false).write(true).open(directory.join("lock")).map_err(failed)?;
     match file.try_lock() {
         Ok(()) => Ok(file),

@@ -12,6 +12,7 @@
 pub mod acl;
 mod arrival;
 pub mod buckets;
+mod budget;
 pub mod clients;
 pub mod command;
 pub mod config;
@@ -26,6 +27,7 @@ pub mod dump;
 pub mod engine;
 pub mod error;
 pub mod fault;
+mod files;
 pub mod functions;
 pub mod gather;
 pub mod geo;

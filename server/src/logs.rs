@@ -1,6 +1,6 @@
 //! What the process says of itself on standard error: one line per event, for people or for machines.
 
-use std::io::{IsTerminal as _, Stderr, StderrLock, Write as _, stderr};
+use std::io::{IsTerminal as _, Write, stderr};
 
 use clap::ValueEnum;
 use tracing::{Level, Metadata};
@@ -48,36 +48,84 @@ fn is_journal() -> bool {
 
 /// Says why the process ends.
 pub fn say_last(why: &str) {
-    eprintln!("{}dotted: {why}", if is_journal() { ERROR } else { "" });
+    let line = Line { priority: if is_journal() { ERROR } else { "" }, has_colours: false };
+    line.print(&format!("dotted: {why}"));
 }
 
-/// Standard error. Where systemd's journal reads it, each line says first how grave it is, as `sd-daemon(3)` has it:
-/// otherwise `journalctl -p err` finds nothing.
-struct Output {
-    stderr: Stderr,
-    is_journal: bool,
+/// Escapes the characters that end a line or control a terminal, so that a name, key or path cannot forge a line. The
+/// escapes are those of JSON.
+pub(crate) fn one_line(text: &str) -> String {
+    escaped(text, false)
 }
 
-impl<'o> MakeWriter<'o> for Output {
-    type Writer = StderrLock<'o>;
+fn escaped(text: &str, keeps_colours: bool) -> String {
+    let mut line = String::with_capacity(text.len());
+    for character in text.chars() {
+        match character {
+            '\x1b' if keeps_colours => line.push(character),
+            '\n' => line.push_str("\\n"),
+            _ if is_control(character) => line += &format!("\\u{:04x}", u32::from(character)),
+            _ => line.push(character),
+        }
+    }
+    line
+}
 
-    fn make_writer(&'o self) -> StderrLock<'o> {
-        self.stderr.lock()
+/// Is it a control character, or a line or paragraph separator?
+pub(crate) fn is_control(character: char) -> bool {
+    character.is_control() || matches!(character, '\u{2028}' | '\u{2029}')
+}
+
+/// Writes one event to standard error, as one line.
+struct Line {
+    /// The prefix by which systemd's journal knows the level (`sd-daemon(3)`); without it `journalctl -p err` finds
+    /// nothing.
+    priority: &'static str,
+    has_colours: bool,
+}
+
+impl Line {
+    fn print(&self, text: &str) {
+        let line = format!("{}{}\n", self.priority, escaped(text, self.has_colours));
+        // The terminal may have been closed. The node goes on without a log.
+        let _ = stderr().write_all(line.as_bytes());
+    }
+}
+
+impl Write for Line {
+    /// The subscriber passes each event whole, with its line end.
+    fn write(&mut self, event: &[u8]) -> std::io::Result<usize> {
+        self.print(&String::from_utf8_lossy(event.strip_suffix(b"\n").unwrap_or(event)));
+        Ok(event.len())
     }
 
-    fn make_writer_for(&'o self, event: &Metadata<'_>) -> StderrLock<'o> {
-        let mut writer = self.make_writer();
-        if self.is_journal {
-            let priority = match *event.level() {
-                Level::ERROR => ERROR,
-                Level::WARN => "<4>",
-                Level::INFO => "<6>",
-                Level::DEBUG | Level::TRACE => "<7>",
-            };
-            // The event itself fails to be written, too, if this does.
-            let _ = writer.write_all(priority.as_bytes());
-        }
-        writer
+    fn flush(&mut self) -> std::io::Result<()> {
+        Ok(())
+    }
+}
+
+/// Standard error, and who reads it.
+struct Output {
+    is_journal: bool,
+    has_colours: bool,
+}
+
+impl MakeWriter<'_> for Output {
+    type Writer = Line;
+
+    fn make_writer(&self) -> Line {
+        Line { priority: "", has_colours: self.has_colours }
+    }
+
+    fn make_writer_for(&self, event: &Metadata<'_>) -> Line {
+        let priority = match *event.level() {
+            _ if !self.is_journal => "",
+            Level::ERROR => ERROR,
+            Level::WARN => "<4>",
+            Level::INFO => "<6>",
+            Level::DEBUG | Level::TRACE => "<7>",
+        };
+        Line { priority, ..self.make_writer() }
     }
 }
 
@@ -87,12 +135,13 @@ pub fn start(level: Option<&str>, format: LogFormat) {
         || std::env::var(EnvFilter::DEFAULT_ENV).ok().and_then(|level| filter(&check_level(&level).ok()?).ok());
     let filter = level.and_then(|level| filter(level).ok()).or_else(from_environment);
     let filter = filter.unwrap_or_else(|| EnvFilter::new(format!("{QUIET},info")));
+    let has_colours = format == LogFormat::Text && stderr().is_terminal();
     let logs = tracing_subscriber::fmt()
         .with_env_filter(filter)
-        .with_writer(Output { stderr: stderr(), is_journal: is_journal() })
+        .with_writer(Output { is_journal: is_journal(), has_colours })
         .with_target(false);
     match format {
-        LogFormat::Text => logs.with_ansi(stderr().is_terminal()).init(),
+        LogFormat::Text => logs.with_ansi(has_colours).init(),
         LogFormat::Json => logs.json().flatten_event(true).with_current_span(false).with_span_list(false).init(),
     }
 }

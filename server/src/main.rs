@@ -14,7 +14,7 @@ use server::demo::{self, DemoOptions};
 use server::error::Error;
 use server::logs::{self, LogFormat};
 use server::node::Node;
-use server::signals::Signals;
+use server::signals::{Hangups, Signals};
 use server::supervisor;
 use server::tools::{
     self, BackupOptions, BenchOptions, DoctorOptions, ImportOptions, JoinOptions, LayoutOptions, LeaveOptions,
@@ -194,7 +194,9 @@ fn run(task: Task) -> Result<(), Error> {
 
 fn serve(options: ServeOptions) -> Result<(), Error> {
     let stops_with_parent = options.stop_with_parent;
+    let hangups = Hangups::caught()?;
     let running = Node::start(options)?;
+    hangups.reload(Arc::clone(&running.node))?;
     let signals = Signals::caught()?;
     let node = &running.node;
     let (plain, secret) = (node.http_address.map(|at| ("http", at)), node.https_address.map(|at| ("https", at)));

@@ -323,13 +323,11 @@ impl Peers {
         nodes.len()
     }
 
-    /// Can every node that there is a connection to keep notes beside a key's cells?
-    pub(crate) fn all_keep_notes(&self) -> bool {
+    /// Does every connected node have these capabilities?
+    pub(crate) fn all_have(&self, wanted: Capabilities) -> bool {
         let links = self.links.read().unwrap_or_else(PoisonError::into_inner);
-        links
-            .values()
-            .map(|link| link.requests.capabilities())
-            .all(|theirs| theirs == Capabilities::default() || theirs.has(Capabilities::NOTES))
+        let mut known = links.values().map(|link| link.requests.capabilities());
+        known.all(|theirs| theirs == Capabilities::default() || theirs.has(wanted))
     }
 
     /// How many bytes wait for other nodes, in all queues.

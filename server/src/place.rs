@@ -1,5 +1,6 @@
 //! Where somebody is reached: a host, by name or by address, and perhaps a port.
 
+use std::borrow::Cow;
 use std::fmt;
 use std::io;
 use std::net::{Ipv6Addr, SocketAddr, ToSocketAddrs as _};
@@ -31,17 +32,24 @@ pub struct Place {
     port: Option<u16>,
 }
 
+/// Reads a bare number as a port on this machine. (The system would resolve it as an IPv4 address.)
+pub(crate) fn with_host(place: &str) -> Cow<'_, str> {
+    let is_number = !place.is_empty() && place.bytes().all(|byte| byte.is_ascii_digit());
+    if is_number { Cow::Owned(format!("127.0.0.1:{place}")) } else { Cow::Borrowed(place) }
+}
+
 impl FromStr for Place {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
+        let text = &*with_host(text);
         let is_bare = text.parse::<Ipv6Addr>().is_ok() || text.ends_with(']');
         let (host, port) = match text.rsplit_once(':').filter(|_| !is_bare) {
             Some((host, port)) => (host, Some(port.parse().map_err(|_| format!("{port} is no port"))?)),
             None => (text, None),
         };
         let host = host.strip_prefix('[').and_then(|host| host.strip_suffix(']')).unwrap_or(host);
-        let is_name = !host.is_empty() && !host.contains(['/', '@', ' ', '[', ']']);
+        let is_name = !host.is_empty() && !host.contains(['/', '@', ' ', '[', ']']) && !host.contains(char::is_control);
         if !is_name || (host.contains(':') && host.parse::<Ipv6Addr>().is_err()) {
             return Err("it takes a name or an address of a host, and a port behind a colon".to_owned());
         }
@@ -136,6 +144,7 @@ mod tests {
         for (text, host, port) in [
             ("host", "host", None),
             ("host:1", "host", Some(1)),
+            ("16379", "127.0.0.1", Some(16_379)),
             ("10.0.0.1:65535", "10.0.0.1", Some(65_535)),
             ("::1", "::1", None),
             ("[fe80::2]", "fe80::2", None),
@@ -145,7 +154,8 @@ mod tests {
             assert_eq!((place.host(), place.port()), (host, port), "{text}");
             assert_eq!(place.to_string().parse::<Place>().unwrap(), place);
         }
-        for wrong in ["", ":7", "host:", "host:x", "host:70000", "a b:1", "http://host:1", "x@host:1", "a:b:1", "[]:1"]
+        for wrong in
+            ["", ":7", "host:", "host:x", "host:70000", "70000", "a b:1", "http://host:1", "x@host:1", "a:b:1", "[]:1"]
         {
             assert!(wrong.parse::<Place>().is_err(), "{wrong}");
         }

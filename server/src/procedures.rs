@@ -7,8 +7,8 @@ use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
 use replica::{
-    Answer, ByteString, CellId, CellKind, Failure, Found, Keys, Mapped, Observed, Operation, Procedures, Read, Receipt,
-    Request, Write, Written,
+    Answer, ByteString, CellId, CellKind, Failure, Found, KeyHash, Keys, Mapped, Observed, Operation, Procedures, Read,
+    Receipt, Request, Write, Written,
 };
 use serde::{Deserialize, Serialize};
 use serde_bytes::Bytes;
@@ -19,10 +19,8 @@ use crate::dump::{Contents, Dump};
 use crate::jobs;
 use crate::node::Node;
 use crate::notifications::Notifications;
+use crate::pubsub::publishing_on_commit;
 use crate::resp::Reply;
-
-/// How much is said of a key at once: it has to travel to the node that was asked.
-pub(crate) const SAID_BYTES: usize = 128 * 1024 * 1024;
 
 /// The length of a word takes so much at most.
 const LENGTH_BYTES: usize = 5;
@@ -65,6 +63,8 @@ pub enum Call {
     ForgetAs(String, ByteString, Vec<(CellId, Observed)>),
     /// The members of a sorted set, with scores, that a `ZRANGE` of these arguments would show.
     Ranged(Vec<ByteString>),
+    /// A page of the partition's keys, empty streams included: where it starts, and about how many keys it has.
+    AllKeys(KeyHash, u32),
 }
 
 /// Under which conditions a key is put somewhere.
@@ -195,17 +195,13 @@ impl std::fmt::Debug for Commands {
 impl Procedures for Commands {
     fn call(&self, call: &[u8], keys: &mut Keys<'_, '_>) -> Result<Vec<u8>, Failure> {
         let node = self.node()?;
-        let said = reply_to(call, keys, &node)?;
+        let said = publishing_on_commit(&node, || reply_to(call, keys, &node))?;
         self.notifications.tell_all(&keys.take_notes(), &node);
         Ok(said)
     }
 
     fn look(&self, call: &[u8], keys: &mut Keys<'_, '_>) -> Result<Vec<u8>, Failure> {
-        let said = reply_to(call, keys, &self.node()?)?;
-        if said.len() > SAID_BYTES {
-            return Err(Failure::TooMuch { limit_bytes: SAID_BYTES as u64 });
-        }
-        Ok(said)
+        reply_to(call, keys, &self.node()?)
     }
 
     fn may_be_repeated(&self, call: &[u8]) -> bool {
@@ -297,20 +293,8 @@ fn carry_out(
                 }
             }
             let words = commands.iter().map(|command| Arguments::kept(command).on_behalf_of(asker));
-            let mut said_bytes = 0;
-            let replies = words.map(|words| {
-                let reply = command::carry_out(&words, keys, node)?;
-                let bytes = reply.strings_bytes();
-                if said_bytes + bytes > SAID_BYTES {
-                    let why = format!(
-                        "ERR it was carried out, but the replies of a transaction have up to {SAID_BYTES} bytes"
-                    );
-                    return Ok(Reply::error(why));
-                }
-                said_bytes += bytes;
-                Ok(reply)
-            });
-            replies.collect::<Result<_, _>>().map(Reply::Array)
+            let replies = words.map(|words| command::carry_out(&words, keys, node));
+            replies.collect::<Result<_, _>>().map(Reply::Array).map_err(aborted)
         }
         Call::Watch(key) => Ok(Reply::Integer(keys.digest(&key.0)? as i64)),
         Call::Store(key, dump, conditions) => store(key, dump, *conditions, keys, node),
@@ -318,9 +302,17 @@ fn carry_out(
         Call::StoreAs(event, key, dump, conditions) => {
             command::around_call(event, &key.0, keys, |keys| store(key, dump, *conditions, keys, node))
         }
+        Call::AllKeys(from, count) => command::page_of_all_keys(*from, *count, keys),
         Call::Ranged(command) => command::ranged(&Arguments::kept(command), keys, node),
         Call::ForgetAs(event, key, cells) => command::around_call(event, &key.0, keys, |keys| forget(key, cells, keys)),
     }
+}
+
+/// Marks the error of a stopped script as that of its whole transaction, which is rolled back with it.
+fn aborted(failure: Failure) -> Failure {
+    let Failure::Application(ByteString(why)) = failure else { return failure };
+    let why = why.strip_prefix(b"ERR ").unwrap_or(&why);
+    Failure::Application([b"EXECABORT Transaction rolled back because of: ", why].concat().into())
 }
 
 fn store(

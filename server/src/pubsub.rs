@@ -1,5 +1,6 @@
 //! Publish and subscribe: messages reach every node of the cluster; channels of merges are each node's own.
 
+use std::cell::RefCell;
 use std::collections::{HashMap, HashSet};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -8,7 +9,9 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use tokio::sync::mpsc::{Receiver, Sender, channel};
 
+use crate::budget::Budget;
 use crate::glob;
+use crate::node::Node;
 use crate::resp::Reply;
 use crate::tracking;
 
@@ -221,30 +224,66 @@ impl PubSub {
         self.with(|tables| tables.patterns.len())
     }
 
-    /// Hands a message to the subscribers of this node; says how many there were. A pattern matches no channel of a
-    /// slot.
+    /// Hands a message to the subscribers of this node; says how many there were.
     pub(crate) fn publish(&self, topic: Topic, channel: &[u8], payload: &[u8]) -> usize {
         let (name, payload) = (Bytes::copy_from_slice(channel), Bytes::copy_from_slice(payload));
         self.with(|tables| {
-            let mut reached = 0;
-            let mut deliver = |subscriber: &Subscriber, pattern: Option<Bytes>| {
+            let delivered = tables.subscribers(topic, channel).filter(|(subscriber, pattern)| {
+                let pattern = pattern.map(Bytes::copy_from_slice);
                 let what = What::Message { topic, pattern, channel: name.clone(), payload: payload.clone() };
-                reached += usize::from(subscriber.send(|waiting_bytes| Delivery { what, waiting_bytes }));
-            };
-            tables.of(topic).get(channel).into_iter().flatten().for_each(|subscriber| deliver(subscriber, None));
-            let patterns = tables
-                .patterns
-                .iter()
-                .filter(|(pattern, _)| topic == Topic::Channel && glob::matches(pattern, channel));
-            for (pattern, subscribers) in patterns {
-                subscribers.iter().for_each(|subscriber| deliver(subscriber, Some(Bytes::copy_from_slice(pattern))));
-            }
-            reached
+                subscriber.send(|waiting_bytes| Delivery { what, waiting_bytes })
+            });
+            delivered.count()
         })
     }
 }
 
+/// Messages that a script or transaction has published and that wait for it to commit.
+#[derive(Default)]
+struct Uncommitted {
+    messages: Vec<(Topic, Vec<u8>, Vec<u8>)>,
+    bytes: usize,
+}
+
+thread_local! {
+    /// Set while this worker executes a call.
+    static UNCOMMITTED: RefCell<Option<Uncommitted>> = const { RefCell::new(None) };
+}
+
+/// Executes a call, and delivers the messages that it publishes only if it is not rolled back.
+pub(crate) fn publishing_on_commit<T, E>(node: &Node, call: impl FnOnce() -> Result<T, E>) -> Result<T, E> {
+    UNCOMMITTED.set(Some(Uncommitted::default()));
+    let outcome = call();
+    for (topic, channel, payload) in UNCOMMITTED.take().filter(|_| outcome.is_ok()).unwrap_or_default().messages {
+        node.publish_everywhere(topic, &channel, &payload);
+    }
+    outcome
+}
+
+/// Publishes a client's message: at once, or when the running call commits. Gives the number of subscribers here.
+///
+/// # Errors
+/// The call's messages are over `command-memory-bytes`.
+pub(crate) fn publish(node: &Node, topic: Topic, channel: &[u8], payload: &[u8]) -> Result<usize, Reply> {
+    UNCOMMITTED.with_borrow_mut(|uncommitted| {
+        let Some(uncommitted) = uncommitted else { return Ok(node.publish_everywhere(topic, channel, payload)) };
+        uncommitted.bytes += channel.len() + payload.len();
+        Budget::of(node).charge(uncommitted.bytes)?;
+        uncommitted.messages.push((topic, channel.to_vec(), payload.to_vec()));
+        Ok(node.pubsub.with(|tables| tables.subscribers(topic, channel).count()))
+    })
+}
+
 impl Tables {
+    /// The subscribers of a channel, each with the pattern that it matched. A pattern matches no channel of a slot.
+    fn subscribers(&self, topic: Topic, channel: &[u8]) -> impl Iterator<Item = (&Subscriber, Option<&[u8]>)> {
+        let table = if topic == Topic::Shard { &self.shards } else { &self.channels };
+        let direct = table.get(channel).into_iter().flatten().map(|subscriber| (subscriber, None));
+        let patterns = self.patterns.iter();
+        let patterns = patterns.filter(move |(pattern, _)| topic == Topic::Channel && glob::matches(pattern, channel));
+        direct.chain(patterns.flat_map(|(pattern, all)| all.iter().map(|subscriber| (subscriber, Some(&pattern[..])))))
+    }
+
     fn of(&mut self, topic: Topic) -> &mut HashMap<Vec<u8>, Vec<Subscriber>> {
         match topic {
             Topic::Channel => &mut self.channels,

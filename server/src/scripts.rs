@@ -5,8 +5,9 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use sha1::{Digest as _, Sha1};
 
-/// How much text is kept; beyond that everything is forgotten, and clients send it again.
-const TEXT_BYTES: usize = 32 * 1024 * 1024;
+/// How much text is kept. Beyond that the least recently used scripts are evicted, so that a flood of one-off scripts
+/// does not evict those that a job queue calls by name in its transactions.
+const TEXT_BYTES: usize = 64 * 1024 * 1024;
 
 /// Scripts by their names.
 #[derive(Debug, Default)]
@@ -14,8 +15,31 @@ pub struct Scripts(Mutex<Known>);
 
 #[derive(Debug, Default)]
 struct Known {
-    texts: HashMap<String, Arc<[u8]>>,
+    scripts: HashMap<String, Kept>,
     bytes: usize,
+    /// Counts uses, to order them.
+    clock: u64,
+}
+
+#[derive(Debug)]
+struct Kept {
+    text: Arc<[u8]>,
+    /// Has it been looked up by name, and when was it last used? Scripts are evicted in this order.
+    used: (bool, u64),
+}
+
+impl Known {
+    /// Evicts scripts until half of the room is free.
+    fn evict(&mut self) {
+        let mut all: Vec<(String, Kept)> = self.scripts.drain().collect();
+        all.sort_unstable_by_key(|(_, kept)| std::cmp::Reverse(kept.used));
+        while self.bytes > TEXT_BYTES / 2
+            && let Some((_, kept)) = all.pop()
+        {
+            self.bytes -= kept.text.len();
+        }
+        self.scripts.extend(all);
+    }
 }
 
 /// The SHA-1 of a text, as hexadecimal digits.
@@ -26,20 +50,24 @@ pub fn sha1_hex(text: &[u8]) -> String {
 
 impl Scripts {
     fn with<T>(&self, work: impl FnOnce(&mut Known) -> T) -> T {
-        work(&mut self.0.lock().unwrap_or_else(PoisonError::into_inner))
+        let known = &mut *self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        known.clock += 1;
+        work(known)
     }
 
     /// Keeps a script, and gives its name.
     pub fn keep(&self, text: &[u8]) -> String {
         let name = sha1_hex(text);
         self.with(|known| {
-            if !known.texts.contains_key(&name) {
-                if known.bytes + text.len() > TEXT_BYTES {
-                    *known = Known::default();
-                }
-                known.bytes += text.len();
-                known.texts.insert(name.clone(), text.into());
+            if let Some(kept) = known.scripts.get_mut(&name) {
+                kept.used.1 = known.clock;
+                return;
             }
+            if known.bytes + text.len() > TEXT_BYTES {
+                known.evict();
+            }
+            known.bytes += text.len();
+            known.scripts.insert(name.clone(), Kept { text: text.into(), used: (false, known.clock) });
         });
         name
     }
@@ -47,11 +75,30 @@ impl Scripts {
     /// The script of this name.
     #[must_use]
     pub fn get(&self, name: &str) -> Option<Arc<[u8]>> {
-        self.with(|known| known.texts.get(name).cloned())
+        self.with(|known| {
+            let kept = known.scripts.get_mut(name)?;
+            kept.used = (true, known.clock);
+            Some(Arc::clone(&kept.text))
+        })
     }
 
     /// Forgets all of them.
     pub fn clear(&self) {
         self.with(|known| *known = Known::default());
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_flood_of_one_off_scripts_does_not_evict_one_that_is_called_by_name() {
+        let scripts = Scripts::default();
+        let queue = scripts.keep(b"return 1");
+        assert!(scripts.get(&queue).is_some());
+        let flood: Vec<String> = (0..20).map(|number| scripts.keep(&vec![number; TEXT_BYTES / 16])).collect();
+        assert!(scripts.with(|known| known.bytes <= TEXT_BYTES));
+        assert!(scripts.get(&queue).is_some() && scripts.get(&flood[19]).is_some() && scripts.get(&flood[0]).is_none());
     }
 }

@@ -16,6 +16,7 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use replica::{Actor, Answer, Context, Dot, PartitionId, Request, Tells};
 use serde::{Deserialize, Serialize};
 
+use crate::budget::Budget;
 use crate::node::Node;
 
 /// How many questions of one command are under way at once: more would wait behind each other until nobody waits for them
@@ -76,16 +77,7 @@ impl Seen {
 
     /// Asks everything that a command has to ask, [some of it at a time](AT_ONCE).
     pub async fn ask_all(seen: Option<&Self>, node: &Node, requests: Vec<Request>) -> Vec<Answer> {
-        let (mut answers, mut requests) = (Vec::with_capacity(requests.len()), requests.into_iter());
-        loop {
-            let asked: Vec<_> = requests.by_ref().take(AT_ONCE).map(|request| Self::ask(seen, node, request)).collect();
-            if asked.is_empty() {
-                return answers;
-            }
-            for answer in asked {
-                answers.push(answer.await);
-            }
-        }
+        Budget::of(node).ask_all(seen, node, requests).await.0
     }
 
     /// Its text.

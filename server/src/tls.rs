@@ -153,13 +153,18 @@ fn acceptor(cert: &Path, key: &Path, ca_of_clients: Option<&PathBuf>) -> Result<
 
 fn chain(path: &Path) -> Result<Vec<CertificateDer<'static>>, Error> {
     let failed = |why: String| Error::Tls(path.to_owned(), why);
-    let certificates = CertificateDer::pem_file_iter(path).map_err(|why| failed(why.to_string()))?;
-    let certificates = certificates.collect::<Result<Vec<_>, _>>().map_err(|why| failed(why.to_string()))?;
+    let text = pem_text(path)?;
+    let certificates =
+        CertificateDer::pem_slice_iter(&text).collect::<Result<Vec<_>, _>>().map_err(|why| failed(why.to_string()))?;
     if certificates.is_empty() { Err(failed("it holds no certificate".to_owned())) } else { Ok(certificates) }
 }
 
 fn private_key(path: &Path) -> Result<PrivateKeyDer<'static>, Error> {
-    PrivateKeyDer::from_pem_file(path).map_err(|why| Error::Tls(path.to_owned(), why.to_string()))
+    PrivateKeyDer::from_pem_slice(&pem_text(path)?).map_err(|why| Error::Tls(path.to_owned(), why.to_string()))
+}
+
+fn pem_text(path: &Path) -> Result<Vec<u8>, Error> {
+    crate::files::read_text(path).map_err(|why| Error::Tls(path.to_owned(), why.to_string()))
 }
 
 fn roots(path: &Path) -> Result<RootCertStore, Error> {

@@ -18,6 +18,7 @@ use tokio::sync::mpsc::UnboundedReceiver;
 use tokio::sync::oneshot;
 use tokio_rustls::TlsAcceptor;
 
+use crate::budget::{self, Budget};
 use crate::clients::Seat;
 use crate::connection;
 use crate::crowd::{Crowd, HELD_BYTES};
@@ -88,6 +89,15 @@ pub enum ToWorker {
     Reincarnate(Incarnation),
     /// The node ends: hand everything to the disk, and say so.
     HandOver(oneshot::Sender<()>),
+    /// One of many requests of a command that runs outside a worker's turn.
+    AskWithin {
+        /// The request.
+        request: Request,
+        /// Receives the answer.
+        waits: oneshot::Sender<Answer>,
+        /// The command's memory budget, which the answer is charged against.
+        budget: Arc<Budget>,
+    },
 }
 
 /// Held by a worker: if it panics, as an application's own code may, the process ends. Its share of the partitions would
@@ -158,7 +168,24 @@ impl Bulk {
 enum Waiter {
     Here(Rc<Gather>, usize),
     Worker(usize, RequestId),
-    Outside(oneshot::Sender<Answer>),
+    Outside(oneshot::Sender<Answer>, Option<Arc<Budget>>),
+}
+
+impl Waiter {
+    fn budget(&self) -> Option<&Budget> {
+        match self {
+            Waiter::Here(gather, _) => Some(&gather.budget),
+            Waiter::Outside(_, budget) => budget.as_deref(),
+            Waiter::Worker(..) => None,
+        }
+    }
+}
+
+/// A request that waits because answers in flight hold too much memory.
+enum PutOff {
+    Local(Request, Waiter, Option<u64>),
+    /// Forwarded by another node: the message, and since when it waits.
+    Forwarded(NodeId, Box<Message>, Instant, HeldUp),
 }
 
 /// The state of one worker.
@@ -178,8 +205,8 @@ pub struct Worker {
     /// What other nodes have sent in this turn, and all that came while the disk is behind.
     owed: Vec<Owed>,
     bulk: Bulk,
-    /// What other workers ask while reads hold too much, in its order.
-    put_off: VecDeque<(Request, Waiter, Option<u64>)>,
+    /// Requests that wait for memory, in the order of their arrival.
+    put_off: VecDeque<PutOff>,
     /// For when there is a timer for what the core has to do next.
     timed_ms: Option<u64>,
     pace: Pace,
@@ -285,10 +312,15 @@ impl Worker {
 
     /// An answer is there. Those for a connection here are handed out when nothing of the worker is borrowed.
     fn answer(&mut self, id: RequestId, answer: Answer) {
-        match self.waiters.remove(&id) {
+        let waiter = self.waiters.remove(&id);
+        let answer = match waiter.as_ref().and_then(Waiter::budget) {
+            Some(budget) => budget.admit(answer),
+            None => answer,
+        };
+        match waiter {
             Some(Waiter::Here(gather, place)) => self.answered.push_back((gather, place, answer)),
             // Whoever waited may be gone.
-            Some(Waiter::Outside(waits)) => drop(waits.send(answer)),
+            Some(Waiter::Outside(waits, _)) => drop(waits.send(answer)),
             Some(Waiter::Worker(worker, id)) => {
                 let weight = self.node.scales.weigh_answer(&answer);
                 self.node.tell(worker, ToWorker::Answered { id, answer, weight });
@@ -327,29 +359,60 @@ impl Worker {
 
     fn hear(&mut self, sent: FromPeer) {
         let FromPeer { from, message, owed, since, held_up } = sent;
+        let is_request =
+            matches!(*message, Message::Forward(..) | Message::ForwardRead(..) | Message::ForwardWrite(..));
+        if is_request && self.must_put_off() {
+            self.put_off.push_back(PutOff::Forwarded(from, message, since, held_up));
+        } else {
+            self.handle_message(from, *message, since, held_up);
+        }
+        // Also for what is put off: the replies that free memory here travel on the same credit.
+        self.owed.push(owed);
+    }
+
+    fn handle_message(&mut self, from: NodeId, message: Message, since: Instant, held_up: HeldUp) {
         // Whoever asked may have given up by now.
         match message.after((since.elapsed() + held_up.time).as_millis() as u64) {
             Some(message) if self.is_refused(from, &message, held_up) => {}
             Some(message) => self.handle(Event::Peer(from, message)),
             None => self.node.peers.counters.dropped_late(),
         }
-        self.owed.push(owed);
     }
 
-    /// Begins what other workers ask: they do not know how large the values are here.
+    fn must_put_off(&self) -> bool {
+        !self.put_off.is_empty() || self.node.scales.bytes() >= HELD_BYTES
+    }
+
+    /// Starts the requests that were put off, as far as there is memory for their answers.
     fn take_put_off(&mut self) {
         while self.node.scales.bytes() < HELD_BYTES
-            && let Some((request, waiter, client)) = self.put_off.pop_front()
+            && let Some(next) = self.put_off.pop_front()
         {
-            self.ask(request, waiter, client);
+            match next {
+                PutOff::Local(request, waiter, client) => self.start(request, waiter, client),
+                PutOff::Forwarded(from, message, since, held_up) => self.handle_message(from, *message, since, held_up),
+            }
         }
     }
 
+    /// Starts a request, or puts it off: the size of its answer is known only once it has run.
     fn ask(&mut self, request: Request, waiter: Waiter, client: Option<u64>) {
+        if self.must_put_off() {
+            self.put_off.push_back(PutOff::Local(request, waiter, client));
+        } else {
+            self.start(request, waiter, client);
+        }
+    }
+
+    fn start(&mut self, request: Request, waiter: Waiter, client: Option<u64>) {
         self.next_id += 1;
         let id = RequestId(self.next_id);
         let owner = worker_of(request.partition, self.node.workers());
+        let over_budget = waiter.budget().and_then(Budget::refusal);
         self.waiters.insert(id, waiter);
+        if let Some(refused) = over_budget {
+            return self.answer(id, refused);
+        }
         if owner == self.index
             && matches!(request.operation, Operation::Write(_))
             && let Some(backlog_bytes) = self.is_busy()
@@ -381,7 +444,8 @@ fn settings(node: &Node) -> Settings {
     let log_bytes = node.config.log_max_bytes.get() / node.workers() as u64;
     let timeout_ms = node.config.timeout_ms.get();
     let repeats_writes = repeats(node.config.retry_writes.get(), node.config.conditional_quorum.get() > 0);
-    Settings { durability, timeout_ms, repeats_writes, stand_in_bytes, log_bytes, ..Settings::default() }
+    let request_bytes = budget::limit(node);
+    Settings { durability, timeout_ms, repeats_writes, stand_in_bytes, log_bytes, request_bytes, ..Settings::default() }
 }
 
 /// What `retry-writes` means. A removal that is done twice could free a lock that somebody else was given in between.
@@ -398,7 +462,9 @@ impl WorkerRef {
     pub fn read_alone(&self, request: &Request, at: Instant) -> Option<Answer> {
         let worker = self.0.borrow();
         let is_here = worker_of(request.partition, worker.node.workers()) == worker.index;
-        is_here.then(|| worker.core.read_alone(worker.now_at(at), request, &worker.disk)).flatten()
+        // It must not overtake a write that was put off.
+        let may_start = is_here && worker.put_off.is_empty();
+        may_start.then(|| worker.core.read_alone(worker.now_at(at), request, &worker.disk)).flatten()
     }
 
     /// Asks the replicas; the answer comes to the gathering of a command, at this place of it.
@@ -481,12 +547,13 @@ impl WorkerRef {
                 }
             }
             ToWorker::Ask { request, worker, id, client } => {
-                let this = &mut *self.0.borrow_mut();
-                this.put_off.push_back((request, Waiter::Worker(worker, id), client));
-                this.take_put_off();
+                self.0.borrow_mut().ask(request, Waiter::Worker(worker, id), client);
             }
             ToWorker::AskFromOutside { request, waits } => {
-                self.0.borrow_mut().ask(request, Waiter::Outside(waits), None)
+                self.0.borrow_mut().ask(request, Waiter::Outside(waits, None), None);
+            }
+            ToWorker::AskWithin { request, waits, budget } => {
+                self.0.borrow_mut().ask(request, Waiter::Outside(waits, Some(budget)), None);
             }
             ToWorker::Answered { id, answer, weight } => {
                 let worker = &mut *self.0.borrow_mut();

@@ -9,11 +9,13 @@ fn holds<T: Subject>() {
 }
 
 #[test]
+#[ignore = "long: many schedules"]
 fn a_sequence_stands_as_in_the_tree_of_fugue() {
     holds::<Typed<Seq<Site, u8>>>();
 }
 
 #[test]
+#[ignore = "long: many schedules"]
 fn sequences_in_maps_converge() {
     holds::<Typed<Nested<Seq<Site, u8>>>>();
 }

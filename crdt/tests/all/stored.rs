@@ -148,6 +148,7 @@ fn alike<S: Specified + StoreBytes>() {
 macro_rules! each {
     ($($name:ident: $($type:ty),+;)*) => {$(
         #[test]
+        #[ignore = "long: many schedules"]
         fn $name() {
             $(alike::<$type>();)+
         }

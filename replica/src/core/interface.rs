@@ -82,6 +82,9 @@ pub struct Settings {
     pub cell_bytes: u64,
     /// The greatest state of a key that is sent for a read.
     pub state_bytes: usize,
+    /// How many bytes one request may read into memory, and how many one procedure call may write. A request that needs
+    /// more fails with [`Failure::TooMuch`](crate::Failure::TooMuch) and changes nothing. Unlimited by default.
+    pub request_bytes: usize,
     /// About how much this core keeps for owners that do not answer; beyond that it does not stand in.
     pub stand_in_bytes: u64,
     /// About how large the logs of this core's partitions are together while owners are away; those are streamed the
@@ -109,6 +112,7 @@ impl Default for Settings {
             answer_bytes: 256 * 1024,
             cell_bytes: 48 * 1024 * 1024,
             state_bytes: 32 * 1024 * 1024,
+            request_bytes: usize::MAX,
             stand_in_bytes: 256 * 1024 * 1024,
             log_bytes: 256 * 1024 * 1024,
             stream_bytes_per_s: 128 * 1024 * 1024,

@@ -170,28 +170,37 @@ impl Partition {
     /// The ids of all stored cells of a key, the value's first if it has anything.
     pub(crate) fn cell_ids(&self, txn: &Txn<'_>, open: &OpenKey) -> Result<Vec<CellId>, StoreError> {
         let mut ids = Vec::new();
-        if !open.record.value.is_nothing() {
-            ids.push(CellId::value());
+        self.visit_cell_ids(txn, open, &mut |id| {
+            ids.push(id);
+            ControlFlow::Continue(())
+        })?;
+        Ok(ids)
+    }
+
+    /// Visits the ids that [`Partition::cell_ids`] gives, until `visit` breaks.
+    pub(super) fn visit_cell_ids(
+        &self,
+        txn: &Txn<'_>,
+        open: &OpenKey,
+        visit: &mut dyn FnMut(CellId) -> ControlFlow<()>,
+    ) -> Result<(), StoreError> {
+        if (!open.record.value.is_nothing() && visit(CellId::value()).is_break()) || open.record.cells == 0 {
+            return Ok(());
         }
         if open.record.cells == 1 && open.record.has_deadline {
             // Most keys that end have nothing else, and looking for it would be most of the work of ending them.
-            ids.push(CellId::deadline());
-        } else if open.record.cells > 0 {
-            let prefix = record::cells(self.id, &open.key);
-            let mut damaged = None;
-            txn.scan(&prefix, &prefix, &mut |path, _| match record::cell_in(path) {
-                Ok(id) => {
-                    ids.push(id);
-                    ControlFlow::Continue(())
-                }
-                Err(error) => {
-                    damaged = Some(error);
-                    ControlFlow::Break(())
-                }
-            })?;
-            damaged.map_or(Ok(()), Err)?;
+            let _ = visit(CellId::deadline());
+            return Ok(());
         }
-        Ok(ids)
+        let (prefix, mut damaged) = (record::cells(self.id, &open.key), None);
+        txn.scan(&prefix, &prefix, &mut |path, _| match record::cell_in(path) {
+            Ok(id) => visit(id),
+            Err(error) => {
+                damaged = Some(error);
+                ControlFlow::Break(())
+            }
+        })?;
+        damaged.map_or(Ok(()), Err)
     }
 
     /// The keys that have any record, in the partition's order.

@@ -7,8 +7,9 @@ use crdt::reading;
 use crate::digest;
 use crate::id::Context;
 use crate::message::KeyState;
-use crate::operation::{ByteString, Found, OwnerReport, Read, places};
+use crate::operation::{ByteString, Failure, Found, OwnerReport, Read, places};
 use crate::pack::key as pack;
+use crate::partition::meter::{CELL_BYTES, Meter};
 use crate::partition::{OpenKey, Partition, Start};
 use crate::place::{CellId, CellKind, Counts};
 use crate::record::{self, CellState, DotTable, KeyHash, KeyRecord};
@@ -21,6 +22,12 @@ const EXPLAINED_CELLS: usize = 64;
 /// further than this part of all.
 const FAR_CELLS: u64 = 512;
 const FAR_PART: u64 = 16;
+
+/// A page of keys ends early once its records take one part in this many of a request's memory limit.
+const PAGE_SHARE: usize = 16;
+
+/// Gives the type under which a key is listed, or `None` to leave it out.
+type ListedAs<'f> = dyn Fn(&[u8], &KeyRecord) -> Result<Option<CellKind>, StoreError> + 'f;
 
 /// Keys with their types, and the hash to go on from.
 pub(super) type Page = (Vec<(ByteString, CellKind)>, Option<KeyHash>);
@@ -99,6 +106,26 @@ fn with_deadline(mut ids: Vec<CellId>, open: &OpenKey) -> Vec<CellId> {
     ids
 }
 
+/// The cells that a read will load. It stops growing when the request is over its memory limit.
+struct Selection<'m> {
+    ids: Vec<CellId>,
+    meter: &'m Meter,
+}
+
+impl Selection<'_> {
+    fn add(&mut self, id: CellId) -> ControlFlow<()> {
+        if self.meter.charge(CELL_BYTES + id.name.len()).is_err() {
+            return ControlFlow::Break(());
+        }
+        self.ids.push(id);
+        ControlFlow::Continue(())
+    }
+
+    fn extend(&mut self, mut ids: impl Iterator<Item = CellId>) {
+        let _ = ids.try_for_each(|id| self.add(id));
+    }
+}
+
 impl Partition {
     /// The digest of what a read would give, without reading more than it must.
     pub(crate) fn read_digest(&self, txn: &Txn<'_>, key: &[u8], read: &Read) -> Result<u64, StoreError> {
@@ -132,7 +159,7 @@ impl Partition {
         txn: &Txn<'_>,
         key: &[u8],
         read: &Read,
-    ) -> Result<(Found, u64, Option<Box<KeyView>>), StoreError> {
+    ) -> Result<(Found, u64, Option<Box<KeyView>>), Failure> {
         if matches!(read, Read::Cells(_)) {
             let open = self.open(txn, key)?;
             if let Some(view) = self.view_of(txn, &open, read)? {
@@ -147,70 +174,91 @@ impl Partition {
     }
 
     /// What this replica alone answers to a read.
-    pub(crate) fn read(&self, txn: &Txn<'_>, key: &[u8], read: &Read) -> Result<Found, StoreError> {
+    pub(crate) fn read(&self, txn: &Txn<'_>, key: &[u8], read: &Read) -> Result<Found, Failure> {
+        let meter = Meter::new(self.request_bytes);
+        let found = self.read_metered(txn, key, read, &meter);
+        meter.verdict(found.map_err(Failure::Store))
+    }
+
+    /// Answers a read, and charges each name and value as it is loaded.
+    pub(super) fn read_metered(
+        &self,
+        txn: &Txn<'_>,
+        key: &[u8],
+        read: &Read,
+        meter: &Meter,
+    ) -> Result<Found, StoreError> {
         let mut open = self.open(txn, key)?;
-        let ids = match read {
-            Read::Summary | Read::Call(_) => Vec::new(),
-            Read::Cells(ids) => ids.clone(),
-            Read::All => self.cell_ids(txn, &open)?,
-            Read::Slice { kind, from, to } => {
-                let count = open.record.counts.of(*kind);
-                self.names_at(txn, key, *kind, count, places(count, *from, *to))?
-            }
-            // Not to pass by what was removed, to find that there is no more.
-            Read::After { kind, .. } | Read::Before { kind, .. } | Read::Within { kind, .. }
-                if open.record.counts.of(*kind) == 0 =>
-            {
-                Vec::new()
-            }
-            Read::Within { kind, from, below, count } => {
-                let start = from.as_ref().map_or(Start::First, |from| Start::From(&from.0));
-                let mut ids = Vec::new();
-                self.walk(txn, key, *kind, start, &mut |name, _| {
-                    if below.as_ref().is_some_and(|below| name >= below.0.as_slice())
-                        || ids.len() as u64 >= u64::from(*count)
-                    {
-                        return ControlFlow::Break(());
-                    }
-                    ids.push(CellId { kind: *kind, name: name.to_vec() });
-                    ControlFlow::Continue(())
-                })?;
-                ids
-            }
-            Read::After { kind, name, count } => {
-                let start = name.as_ref().map_or(Start::First, |name| Start::After(&name.0));
-                self.names_from(txn, key, *kind, start, 0, u64::from(*count))?
-            }
-            Read::Before { kind, name, count } => {
-                let start = name.as_ref().map_or(Start::Last, |name| Start::Before(&name.0));
-                let mut ids = self.names_from(txn, key, *kind, start, 0, u64::from(*count))?;
-                ids.reverse();
-                ids
-            }
-        };
-        let mut cells = Vec::with_capacity(ids.len());
+        let mut ids = Selection { ids: Vec::new(), meter };
+        self.select(txn, &open, read, &mut ids)?;
+        meter.charge(0)?;
+        let mut cells = Vec::with_capacity(ids.ids.len());
         let value = reading::is_present(&open.record.value.live);
-        for id in with_deadline(ids, &open) {
+        for id in with_deadline(ids.ids, &open) {
             let state = match id.kind {
                 CellKind::Value => std::mem::take(&mut open.record.value),
                 _ => self.stored_cell(txn, &open, &id)?.unwrap_or_default().0,
             };
             if !state.is_nothing() {
+                meter.charge(state.value_bytes())?;
                 cells.push((id, state));
             }
         }
         Ok(found_in(open.record.counts, value, cells))
     }
 
-    /// The cells at these places of the order, walked to from the nearer end unless that is far.
-    fn names_at(
+    /// Selects the cells that a read asks for, in their order.
+    fn select(&self, txn: &Txn<'_>, open: &OpenKey, read: &Read, ids: &mut Selection<'_>) -> Result<(), StoreError> {
+        let key = &open.key;
+        match read {
+            Read::Summary | Read::Call(_) => Ok(()),
+            Read::Cells(asked) => {
+                ids.extend(asked.iter().cloned());
+                Ok(())
+            }
+            Read::All => self.visit_cell_ids(txn, open, &mut |id| ids.add(id)),
+            Read::Slice { kind, from, to } => {
+                let count = open.record.counts.of(*kind);
+                self.select_at(txn, key, *kind, count, places(count, *from, *to), ids)
+            }
+            // Not to pass by what was removed, to find that there is no more.
+            Read::After { kind, .. } | Read::Before { kind, .. } | Read::Within { kind, .. }
+                if open.record.counts.of(*kind) == 0 =>
+            {
+                Ok(())
+            }
+            Read::Within { kind, from, below, count } => {
+                let start = from.as_ref().map_or(Start::First, |from| Start::From(&from.0));
+                self.walk(txn, key, *kind, start, &mut |name, _| {
+                    if below.as_ref().is_some_and(|below| name >= below.0.as_slice())
+                        || ids.ids.len() as u64 >= u64::from(*count)
+                    {
+                        return ControlFlow::Break(());
+                    }
+                    ids.add(CellId { kind: *kind, name: name.to_vec() })
+                })
+            }
+            Read::After { kind, name, count } => {
+                let start = name.as_ref().map_or(Start::First, |name| Start::After(&name.0));
+                self.select_from(txn, key, *kind, start, 0..u64::from(*count), ids)
+            }
+            Read::Before { kind, name, count } => {
+                let start = name.as_ref().map_or(Start::Last, |name| Start::Before(&name.0));
+                self.select_from(txn, key, *kind, start, 0..u64::from(*count), ids)
+            }
+        }
+    }
+
+    /// Selects the cells at these places of the order, walking from the nearer end unless that is far.
+    fn select_at(
         &self,
         txn: &Txn<'_>,
         key: &[u8],
         kind: CellKind,
         count: u64,
         places: Range<u64>,
-    ) -> Result<Vec<CellId>, StoreError> {
+        ids: &mut Selection<'_>,
+    ) -> Result<(), StoreError> {
         let wanted = places.end - places.start;
         let to_end = count.saturating_sub(places.end);
         let distance = places.start.min(to_end);
@@ -218,39 +266,40 @@ impl Partition {
         // Sorted sets stand in another order than their names.
         if wanted > 0 && is_far && kind != CellKind::Score {
             return self.with_order(txn, key, kind, |order| {
-                order.at(places).map(|(name, _)| CellId { kind, name: name.to_vec() }).collect()
+                ids.extend(order.at(places).map(|(name, _)| CellId { kind, name: name.to_vec() }));
             });
         }
-        if places.start <= to_end {
-            return self.names_from(txn, key, kind, Start::First, places.start, wanted);
+        match places.start <= to_end {
+            true => self.select_from(txn, key, kind, Start::First, places, ids),
+            false => self.select_from(txn, key, kind, Start::Last, to_end..to_end + wanted, ids),
         }
-        let mut ids = self.names_from(txn, key, kind, Start::Last, to_end, wanted)?;
-        ids.reverse();
-        Ok(ids)
     }
 
-    fn names_from(
+    /// Selects the cells at these steps of a walk, and leaves them in ascending order.
+    fn select_from(
         &self,
         txn: &Txn<'_>,
         key: &[u8],
         kind: CellKind,
         start: Start<'_>,
-        mut skip: u64,
-        wanted: u64,
-    ) -> Result<Vec<CellId>, StoreError> {
-        let mut ids = Vec::new();
-        if wanted == 0 {
-            return Ok(ids);
+        steps: Range<u64>,
+        ids: &mut Selection<'_>,
+    ) -> Result<(), StoreError> {
+        if steps.is_empty() {
+            return Ok(());
         }
+        let mut step = 0;
         self.walk(txn, key, kind, start, &mut |name, _| {
-            if skip > 0 {
-                skip -= 1;
-                return ControlFlow::Continue(());
+            step += 1;
+            if step > steps.start {
+                ids.add(CellId { kind, name: name.to_vec() })?;
             }
-            ids.push(CellId { kind, name: name.to_vec() });
-            if ids.len() as u64 == wanted { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
+            if step == steps.end { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
         })?;
-        Ok(ids)
+        if matches!(start, Start::Last | Start::Before(_)) {
+            ids.ids.reverse();
+        }
+        Ok(())
     }
 
     /// Everything a merge with another replica's view needs. `None` if it is too large to send at once.
@@ -287,38 +336,75 @@ impl Partition {
         conflicts_only: bool,
         now_ms: u64,
     ) -> Result<Page, StoreError> {
-        let (mut keys, mut looked_at, mut last, mut next) = (Vec::new(), 0, None, None);
         // To see that there is none, a store may have to read what stands behind them: values of megabytes, for each of a
         // thousand partitions.
         if self.meta.live_keys == 0 {
-            return Ok((keys, next));
+            return Ok(Page::default());
         }
-        let mut candidates = Vec::new();
+        self.page_of(txn, (from, count), now_ms, &|key, record| match record.kind() {
+            Some(_) if conflicts_only && !self.has_conflict(txn, key, record)? => Ok(None),
+            kind => Ok(kind),
+        })
+    }
+
+    /// A page of present keys, and of keys that have nothing but notes.
+    pub(super) fn page_with_notes(
+        &self,
+        txn: &Txn<'_>,
+        from: KeyHash,
+        count: u32,
+        now_ms: u64,
+    ) -> Result<Page, StoreError> {
+        if !self.holds_anything() {
+            return Ok(Page::default());
+        }
+        self.page_of(txn, (from, count), now_ms, &|key, record| {
+            let mut kind = record.kind();
+            if kind.is_none() && record.cells > 0 {
+                self.walk(txn, key, CellKind::Note, Start::First, &mut |_, _| {
+                    kind = Some(CellKind::Note);
+                    ControlFlow::Break(())
+                })?;
+            }
+            Ok(kind)
+        })
+    }
+
+    /// A page of the keys that have not expired and for which `listed_as` gives a type.
+    fn page_of(
+        &self,
+        txn: &Txn<'_>,
+        (from, count): (KeyHash, u32),
+        now_ms: u64,
+        listed_as: &ListedAs<'_>,
+    ) -> Result<Page, StoreError> {
+        let (mut keys, mut looked_at, mut last, mut next) = (Vec::new(), 0, None, None);
+        let (mut candidates, mut bytes) = (Vec::new(), 0);
         let mut damaged = None;
         txn.scan(&record::keys(self.id), &record::keys_from(self.id, from), &mut |path, value| {
             let hash = record::hash_in(path).page();
-            if looked_at >= count && last != Some(hash) {
+            // A caller that asks for every key does not look for a next page.
+            let is_full = looked_at >= count || (count < u32::MAX && bytes > self.request_bytes / PAGE_SHARE);
+            if is_full && last != Some(hash) {
                 next = Some(hash);
                 return ControlFlow::Break(());
             }
-            (looked_at, last) = (looked_at + 1, Some(hash));
+            (looked_at, last, bytes) = (looked_at + 1, Some(hash), bytes + path.len() + value.len());
             match record::key_in(path).and_then(|key| Ok((key.to_vec(), pack::unpack(value, &self.names)?))) {
-                Ok((key, record)) => candidates.extend(record.kind().map(|kind| (key, kind, record))),
+                Ok(candidate) => candidates.push(candidate),
                 Err(error) => damaged = Some(error),
             }
             ControlFlow::Continue(())
         })?;
         damaged.map_or(Ok(()), Err)?;
-        for (key, kind, record) in candidates {
+        for (key, record) in candidates {
             if record.has_deadline {
                 let open = self.open(txn, &key)?;
                 if self.deadline_ms(txn, &open)?.is_some_and(|deadline_ms| deadline_ms <= now_ms) {
                     continue;
                 }
             }
-            if !conflicts_only || self.has_conflict(txn, &key, &record)? {
-                keys.push((ByteString(key), kind));
-            }
+            keys.extend(listed_as(&key, &record)?.map(|kind| (ByteString(key), kind)));
         }
         Ok((keys, next))
     }

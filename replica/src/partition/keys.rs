@@ -7,20 +7,27 @@ use crate::operation::{ByteString, Failure, Found, Read, Write, Written};
 use crate::pack::key as pack;
 use crate::partition::Partition;
 use crate::partition::inspect::Page;
+use crate::partition::meter::{CELL_BYTES, Meter};
 use crate::partition::noted::{Noted, WriteNote};
 use crate::partition::order::{Draft, Order, Stand};
 use crate::partition::write::{Moment, Writing};
 use crate::place::{CellId, CellKind};
 use crate::procedure::Procedures;
-use crate::record::{self, CellState, KeyHash};
+use crate::record::{self, CellState, KeyHash, value_bytes};
 use crate::store::{StoreError, Txn};
 
 /// The keys of one partition, within one [call](crate::Procedures::call): what it writes it sees.
+///
+/// What a call reads and writes is charged against [`Settings::request_bytes`](crate::Settings::request_bytes). Over
+/// that limit its reads and writes fail, and the call ends with [`Failure::TooMuch`] whatever the procedure returns.
 pub struct Keys<'a, 's> {
     partition: &'a mut Partition,
     txn: &'a mut Txn<'s>,
     writing: &'a mut Writing,
     access: Access,
+    meter: Meter,
+    /// The size of the values in the events that are kept for other replicas.
+    delta_bytes: usize,
 }
 
 /// What may be done with keys.
@@ -50,7 +57,33 @@ pub type VisitCell<'v> = dyn FnMut(&[u8], &CellState) -> ControlFlow<()> + 'v;
 
 impl<'a, 's> Keys<'a, 's> {
     pub(super) fn new(partition: &'a mut Partition, txn: &'a mut Txn<'s>, writing: &'a mut Writing) -> Self {
-        Self { partition, txn, writing, access: Access::Writing }
+        let meter = Meter::new(partition.request_bytes);
+        Self { partition, txn, writing, access: Access::Writing, meter, delta_bytes: 0 }
+    }
+
+    /// Lifts the memory limit, for a single write whose size the request itself bounds.
+    pub(super) fn unmetered(self) -> Self {
+        Self { meter: Meter::new(usize::MAX), ..self }
+    }
+
+    /// The outcome of the call, or [`Failure::TooMuch`] if it went over its memory limit.
+    pub(super) fn verdict<T>(&self, outcome: Result<T, Failure>) -> Result<T, Failure> {
+        self.meter.verdict(outcome)
+    }
+
+    /// How many bytes the call has been charged for what it has read.
+    #[must_use]
+    pub fn charged_bytes(&self) -> usize {
+        self.meter.charged()
+    }
+
+    /// Declares how many bytes the call holds now: fewer after it has dropped what it read, more after it has built a
+    /// reply.
+    ///
+    /// # Errors
+    /// [`StoreError`] if the call is, or has been, over its limit.
+    pub fn set_charged_bytes(&self, bytes: usize) -> Result<(), StoreError> {
+        self.meter.set_charged(bytes)
     }
 
     /// The same, to look at only.
@@ -87,7 +120,7 @@ impl<'a, 's> Keys<'a, 's> {
     /// # Errors
     /// [`StoreError`] if a record cannot be read.
     pub fn read(&self, key: &[u8], read: &Read) -> Result<Found, StoreError> {
-        Ok(self.partition.read(self.txn, key, read)?.at(self.now_ms()))
+        Ok(self.partition.read_metered(self.txn, key, read, &self.meter)?.at(self.now_ms()))
     }
 
     /// A page of keys with their types, from a hash on, and the hash to go on from; of those that live as
@@ -97,6 +130,14 @@ impl<'a, 's> Keys<'a, 's> {
     /// As [`Keys::read`].
     pub fn page(&self, from: KeyHash, count_keys: u32, conflicts_only: bool) -> Result<Page, StoreError> {
         self.partition.page(self.txn, from, count_keys, conflicts_only, self.now_ms())
+    }
+
+    /// A page of keys as [`Keys::page`] gives it, with those that have only [notes](CellKind::Note) as well.
+    ///
+    /// # Errors
+    /// As [`Keys::read`].
+    pub fn page_with_notes(&self, from: KeyHash, count_keys: u32) -> Result<Page, StoreError> {
+        self.partition.page_with_notes(self.txn, from, count_keys, self.now_ms())
     }
 
     /// How many keys there are in the partition; what has ended counts until it is removed.
@@ -121,14 +162,37 @@ impl<'a, 's> Keys<'a, 's> {
     /// # Errors
     /// [`Failure`], among them that the key is of another type; then nothing is changed by this write.
     pub fn write(&mut self, key: &[u8], write: &Write) -> Result<Written, Failure> {
-        if self.access == Access::Looking {
-            return Err(Failure::LooksOnly);
-        }
-        let mut own = self.writing.another();
+        let mut own = self.begin_write()?;
         self.partition.write_key(self.txn, key, write, &mut own)?;
         let written = own.written.clone();
+        self.end_write(own).map(|()| written)
+    }
+
+    /// Replaces a cell with these values as siblings, of which the last is the winner; a member takes no values. The
+    /// key may show another type: this recreates the conflicts that a backup has recorded.
+    ///
+    /// # Errors
+    /// As [`Keys::write`].
+    pub fn put_siblings(&mut self, key: &[u8], cell: &CellId, values: &[ByteString]) -> Result<(), Failure> {
+        let mut own = self.begin_write()?;
+        self.partition.put_siblings(self.txn, key, cell, values, &mut own)?;
+        self.end_write(own)
+    }
+
+    fn begin_write(&self) -> Result<Writing, Failure> {
+        if self.access == Access::Looking { Err(Failure::LooksOnly) } else { Ok(self.writing.another()) }
+    }
+
+    /// Adds a write to the call, and checks the memory that the call's writes take.
+    fn end_write(&mut self, mut own: Writing) -> Result<(), Failure> {
+        let is_alone = self.partition.is_alone();
+        for change in &mut own.changes {
+            // No replica is sent these events, so a value that is rewritten many times is held only once.
+            change.entry.take_if(|_| is_alone);
+            self.delta_bytes += change.entry.as_ref().map_or(0, |entry| change.place.name_bytes() + value_bytes(entry));
+        }
         self.writing.add(own);
-        Ok(written)
+        Ok(self.meter.check(self.delta_bytes.max(self.txn.put_bytes()))?)
     }
 
     /// Puts a cell of which there can be none yet, as its name was made of [`next_dot`](Self::next_dot), as
@@ -137,13 +201,9 @@ impl<'a, 's> Keys<'a, 's> {
     /// # Errors
     /// As [`Keys::write`].
     pub fn put_new(&mut self, key: &[u8], kind: CellKind, name: Vec<u8>, value: &[u8]) -> Result<(), Failure> {
-        if self.access == Access::Looking {
-            return Err(Failure::LooksOnly);
-        }
-        let mut own = self.writing.another();
+        let mut own = self.begin_write()?;
         self.partition.put_new(self.txn, key, CellId { kind, name }, value, &mut own)?;
-        self.writing.add(own);
-        Ok(())
+        self.end_write(own)
     }
 
     /// A name that no present cell of the kind comes before ([`Start::First`]) or behind ([`Start::Last`]): a new one
@@ -201,6 +261,32 @@ impl<'a, 's> Keys<'a, 's> {
         self.partition.walk(self.txn, key, kind, start, visit)
     }
 
+    /// Visits cells as [`Keys::walk`] does, for a caller that keeps them: each is charged against the call's limit.
+    ///
+    /// # Errors
+    /// As [`Keys::read`].
+    pub fn walk_charged(
+        &self,
+        key: &[u8],
+        kind: CellKind,
+        start: Start<'_>,
+        visit: &mut VisitCell<'_>,
+    ) -> Result<(), StoreError> {
+        self.walk(key, kind, start, &mut |name, cell| match self
+            .meter
+            .charge(CELL_BYTES + name.len() + cell.value_bytes())
+        {
+            Ok(()) => visit(name, cell),
+            Err(_) => ControlFlow::Break(()),
+        })?;
+        self.meter.charge(0)
+    }
+
+    /// Copies a name out of an order, and charges it.
+    fn keep(&self, (name, score): (&[u8], f64)) -> Result<(Vec<u8>, f64), StoreError> {
+        self.meter.charge(CELL_BYTES + name.len()).map(|()| (name.to_vec(), score))
+    }
+
     /// The present cells of one kind at these places of their order, with their scores: [`CellKind::Score`] is ordered
     /// by scores, and by names where these are equal (a score that is no number has no place); all other kinds are by
     /// their names, and have 0. O(log cells + those) if the key was asked for something like that within the last
@@ -209,9 +295,7 @@ impl<'a, 's> Keys<'a, 's> {
     /// # Errors
     /// As [`Keys::read`].
     pub fn at_places(&self, key: &[u8], kind: CellKind, places: Range<u64>) -> Result<Vec<(Vec<u8>, f64)>, StoreError> {
-        self.partition.with_order(self.txn, key, kind, |order| {
-            order.at(places).map(|(name, score)| (name.to_vec(), score)).collect()
-        })
+        self.partition.with_order(self.txn, key, kind, |order| order.at(places).map(|it| self.keep(it)).collect())?
     }
 
     /// How many places there are in that order. Costs as [`Keys::at_places`] does.
@@ -240,8 +324,8 @@ impl<'a, 's> Keys<'a, 's> {
                 bytes += name.len();
                 bytes <= limit_bytes
             });
-            fitting.map(|(name, score)| (name.to_vec(), score)).collect()
-        })
+            fitting.map(|it| self.keep(it)).collect()
+        })?
     }
 
     /// The place of a cell in that order, if it has one. Costs as [`Keys::at_places`] does.
@@ -292,7 +376,9 @@ impl Partition {
         moment: Moment,
     ) -> Result<ByteString, Failure> {
         let mut writing = Writing::new(moment);
-        procedures.look(&call.0, &mut Keys::new(self, txn, &mut writing).into_looking()).map(ByteString)
+        let mut keys = Keys::new(self, txn, &mut writing).into_looking();
+        let said = procedures.look(&call.0, &mut keys);
+        keys.verdict(said).map(ByteString)
     }
 
     /// The order of the cells of a kind, kept from before or made of what is there.

@@ -40,7 +40,8 @@ impl Partition {
                 }
                 let mut writing = Writing::new(moment);
                 let mut seen = Keys::new(self, txn, &mut writing).into_looking();
-                for (name, value) in procedures.map(job, &key.0, kind, &mut seen)? {
+                let mapped = procedures.map(job, &key.0, kind, &mut seen);
+                for (name, value) in seen.verdict(mapped)? {
                     results.add(procedures, job, name, value)?;
                 }
                 if results.bytes() > MAPPED_BYTES {

@@ -10,6 +10,7 @@ use crate::partition::order::Stand;
 use crate::partition::{Keys, OpenCell, OpenKey, Partition};
 use crate::place::{CellId, CellKind, Place};
 use crate::procedure::Procedures;
+use crate::record::value_bytes;
 use crate::store::{StoreError, Txn};
 
 /// What a write puts in the place of what it has seen.
@@ -58,7 +59,9 @@ impl Partition {
             Write::Clear => self.clear(txn, &mut writing)?,
             Write::Call(call) => {
                 self.sums.note();
-                let said = order.procedures.call(&call.0, &mut Keys::new(self, txn, &mut writing));
+                let mut keys = Keys::new(self, txn, &mut writing);
+                let said = order.procedures.call(&call.0, &mut keys);
+                let said = keys.verdict(said);
                 match said {
                     Ok(_) | Err(Failure::Store(_)) => self.sums.settle(),
                     Err(_) => self.sums.undo(),
@@ -66,7 +69,7 @@ impl Partition {
                 writing.written.said = ByteString(said?);
             }
             write if watched => {
-                let mut keys = Keys::new(self, txn, &mut writing);
+                let mut keys = Keys::new(self, txn, &mut writing).unmetered();
                 writing.written = order.procedures.write(key, write, &mut keys)?;
             }
             write => self.write_key(txn, key, write, &mut writing)?,
@@ -103,6 +106,25 @@ impl Partition {
             let cell = OpenCell { stood: Stand::Nowhere, ..OpenCell::absent(cell) };
             this.put(txn, open, cell, &Put::Value(value), writing);
             Ok(())
+        })
+    }
+
+    /// Replaces a cell with these siblings, whatever type the key shows.
+    pub(super) fn put_siblings(
+        &mut self,
+        txn: &mut Txn<'_>,
+        key: &[u8],
+        id: &CellId,
+        values: &[ByteString],
+        writing: &mut Writing,
+    ) -> Result<(), Failure> {
+        self.change_key(txn, key, None, writing, |this, txn, open, writing| {
+            let cell = this.load_cell(txn, open, id.clone())?;
+            if id.kind == CellKind::Member {
+                this.put(txn, open, cell, &Put::Member, writing);
+                return Ok(());
+            }
+            this.put_observed(txn, open, id, values, &Observed::of(&cell.state), writing)
         })
     }
 
@@ -490,13 +512,6 @@ impl Partition {
         let change = Change { place, dot: self.mint(), entry, seen };
         self.apply_to_cell(txn, open, cell, &change);
         writing.own(change);
-    }
-}
-
-fn value_bytes(entry: &Entry) -> usize {
-    match &entry.content {
-        Content::Value { bytes, .. } => bytes.len(),
-        _ => 0,
     }
 }
 

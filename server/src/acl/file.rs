@@ -7,18 +7,12 @@ use std::path::Path;
 use std::sync::Arc;
 
 use super::user::{Definition, User};
-
-/// The greatest file that is read.
-const FILE_BYTES: u64 = 64 * 1024 * 1024;
+use crate::files;
 
 /// What a file has; if a line is wrong, what is wrong, line by line, and nothing else.
 pub(super) fn read(path: &Path) -> Result<BTreeMap<String, Definition>, String> {
     let place = path.display();
-    let failed = |why: io::Error| format!("Error loading ACLs, opening file '{place}': {why}");
-    if std::fs::metadata(path).map_err(failed)?.len() > FILE_BYTES {
-        return Err(format!("Error loading ACLs: file '{place}' has more than {FILE_BYTES} bytes"));
-    }
-    let text = std::fs::read(path).map_err(failed)?;
+    let text = files::read_text(path).map_err(|why| format!("Error loading ACLs, opening file '{place}': {why}"))?;
     let (mut users, mut wrong) = (BTreeMap::new(), Vec::new());
     for (number, line) in text.split(|byte| *byte == b'\n').enumerate() {
         let line = line.trim_ascii();
@@ -56,7 +50,7 @@ fn user(line: &[u8]) -> Result<(String, Definition), String> {
 /// Replaces the file as a whole; whoever could read it can, and a new one is for its owner alone.
 pub(super) fn write(path: &Path, users: &[Arc<User>]) -> io::Result<()> {
     let draft = path.with_extension("acl-new");
-    let mut file = begin(&draft)?;
+    let mut file = files::create_private(&draft)?;
     if let Ok(before) = std::fs::metadata(path) {
         file.set_permissions(before.permissions())?;
     }
@@ -65,24 +59,7 @@ pub(super) fn write(path: &Path, users: &[Arc<User>]) -> io::Result<()> {
         file.write_all(b"\n")?;
     }
     file.sync_all()?;
-    std::fs::rename(&draft, path)?;
-    let directory = path.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."));
-    std::fs::File::open(directory)?.sync_all()
-}
-
-/// Makes a file that nobody else may read at any moment; one that was left over is in the way.
-fn begin(draft: &Path) -> io::Result<std::fs::File> {
-    let mut options = std::fs::OpenOptions::new();
-    options.write(true).create_new(true);
-    #[cfg(unix)]
-    std::os::unix::fs::OpenOptionsExt::mode(&mut options, 0o600);
-    match options.open(draft) {
-        Err(why) if why.kind() == io::ErrorKind::AlreadyExists => {
-            std::fs::remove_file(draft)?;
-            options.open(draft)
-        }
-        opened => opened,
-    }
+    files::rename_durably(&draft, path)
 }
 
 #[cfg(all(test, unix))]

@@ -118,15 +118,22 @@ fn delete_users(arguments: &Arguments<'_>, session: &mut Session, node: &Node) -
 }
 
 fn load(session: &mut Session, node: &Node) -> Reply {
-    match node.acl.load() {
-        Ok(changed) => {
-            // Who comes without a name is who he was: his connections stay, as in Redis.
-            let named: Vec<String> = changed.into_iter().filter(|name| name != "default").collect();
-            end_those_of(&named, session, node);
-            Reply::ok()
-        }
-        Err(why) => Reply::error(format!("ERR {why}")),
-    }
+    load_for(session, node).map_or_else(|why| Reply::error(format!("ERR {why}")), |()| Reply::ok())
+}
+
+/// Reads the ACL file again, as `ACL LOAD` does, and disconnects the users that it changes.
+///
+/// # Errors
+/// What is wrong with the file; the users stay as they were.
+pub(crate) fn reload(node: &Node) -> Result<(), String> {
+    load_for(&mut Session::without_connection(), node)
+}
+
+fn load_for(session: &mut Session, node: &Node) -> Result<(), String> {
+    // Connections of the default user stay, as in Redis.
+    let named: Vec<String> = node.acl.load()?.into_iter().filter(|name| name != "default").collect();
+    end_those_of(&named, session, node);
+    Ok(())
 }
 
 fn shown(user: &User) -> Reply {

@@ -1,6 +1,6 @@
 //! Bits of strings: read and written as parts of the one cell, by what the coordinator sees.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use replica::{Answer, ByteString, CellId, CellKind, Keys, Operation, Read};
@@ -208,14 +208,15 @@ fn bitop(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> 
         return refused.into();
     }
     let ask = |key| request(session, node, key, Operation::Read(Read::Cells(vec![CellId::value()])));
-    // Each key is read once, however often it is named.
-    let named: Vec<&[u8]> = arguments.skip(3).collect();
-    let distinct: BTreeSet<&[u8]> = named.iter().copied().collect();
+    // Each key is read and combined once, however often it is named. In XOR an even number of times cancels out.
+    let mut distinct = BTreeMap::<&[u8], bool>::new();
+    for key in arguments.skip(3) {
+        distinct.entry(key).and_modify(|counts| *counts ^= operation == "XOR").or_insert(true);
+    }
     if distinct.len() > BITOP_KEYS {
         return Reply::error(format!("ERR BITOP takes up to {BITOP_KEYS} different keys")).into();
     }
-    let places: Vec<usize> = named.iter().map(|key| distinct.iter().take_while(|other| *other < key).count()).collect();
-    let requests = distinct.into_iter().map(ask).collect();
+    let (requests, counts): (_, Vec<bool>) = distinct.into_iter().map(|(key, counts)| (ask(key), counts)).unzip();
     let (to, asker) = (arguments.get(2).to_vec(), Asker::of(session));
     Step::Ask(
         requests,
@@ -231,8 +232,9 @@ fn bitop(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> 
                 }
                 values.push(winner(found, &CellId::value()).unwrap_or_default());
             }
-            let values: Vec<&Vec<u8>> = places.iter().filter_map(|place| values.get(*place)).collect();
-            let len = values.iter().map(|value| value.len()).max().unwrap_or(0);
+            let len = values.iter().map(Vec::len).max().unwrap_or(0);
+            let values: Vec<&Vec<u8>> =
+                values.iter().zip(counts).filter_map(|(it, counts)| counts.then_some(it)).collect();
             let at = |value: &Vec<u8>, place: usize| value.get(place).copied().unwrap_or(0);
             let result = (0..len).map(|place| {
                 let mut bytes = values.iter().map(|value| at(value, place));

@@ -32,6 +32,8 @@ const OTHERS: &[(&str, &[&str])] = &[
     ("WAIT", &["connection", "slow"]),
     ("WAITAOF", &["connection", "slow"]),
     ("DOT.CONFLICTS", &["dot", "keyspace", "read", "dangerous", "slow"]),
+    ("DOT.KEYS", &["dot", "keyspace", "read", "dangerous", "slow"]),
+    ("DOT.IMPORT", &["dot", "keyspace", "write", "dangerous", "slow"]),
     ("DOT.COUNT", &["dot", "keyspace", "read", "dangerous", "slow"]),
     ("DOT.MAPREDUCE", &["dot", "keyspace", "read", "scripting", "dangerous", "slow"]),
 ];

@@ -10,13 +10,13 @@ use tokio::time::{Instant, timeout_at};
 use crate::command::arguments::parse_float;
 use crate::command::blocking::AGAIN;
 use crate::command::expiry::{Deadline, put_deadline};
-use crate::command::keys::Walk;
+use crate::command::keys::{Listed, Walk};
 use crate::command::refusal::Done;
 use crate::command::requests::{CELLS_TIMES_KEY_BYTES, call};
 use crate::command::values::of_kind;
 use crate::command::{
-    Arguments, Command, IN_TURN, NO_KEYS, ONE_KEY, WRITE, check_name, check_value, explain, here, modes, read, refusal,
-    request, there,
+    Arguments, Command, IN_TURN, NO_KEYS, ONE_KEY, WRITE, check_member, check_name, check_value, explain, here, modes,
+    read, refusal, request, there,
 };
 use crate::gather::Step;
 use crate::merges::{dot_name, type_name};
@@ -48,7 +48,7 @@ pub(super) static COMMANDS: &[Command] = &[
         &["write", "denyoom"],
         ONE_KEY,
         "dot",
-        "key context value [ALSO n value ..] [FIELD f] [EX s | PX ms | EXAT s | PXAT ms | KEEPTTL] [IFCURRENT]: replaces exactly what the context has seen.",
+        "key context value [ALSO n value ..] [FIELD f] [EX s | PX ms | EXAT s | PXAT ms | KEEPTTL] [IFCURRENT] [XX]: replaces exactly what the context has seen.",
         set,
     )
     .and_there(set_there),
@@ -106,6 +106,7 @@ struct Options {
     cell: CellId,
     also: Vec<ByteString>,
     if_current: bool,
+    if_present: bool,
     lifetime: Option<Lifetime>,
 }
 
@@ -121,13 +122,14 @@ enum Lifetime {
 impl Options {
     /// The cell, for commands that take nothing else.
     fn only_cell(self) -> Result<CellId, Reply> {
-        let is_plain = self.also.is_empty() && !self.if_current && self.lifetime.is_none();
+        let is_plain = self.also.is_empty() && !self.if_current && !self.if_present && self.lifetime.is_none();
         if is_plain { Ok(self.cell) } else { Err(Reply::syntax_error()) }
     }
 }
 
 fn options(arguments: &Arguments<'_>, from: usize, node: &Node) -> Result<Options, Reply> {
-    let mut options = Options { cell: CellId::value(), also: Vec::new(), if_current: false, lifetime: None };
+    let mut options =
+        Options { cell: CellId::value(), also: Vec::new(), if_current: false, if_present: false, lifetime: None };
     let mut at = from;
     while at < arguments.len() {
         let follows = arguments.len() - at - 1;
@@ -139,6 +141,9 @@ fn options(arguments: &Arguments<'_>, from: usize, node: &Node) -> Result<Option
             at += 2;
         } else if arguments.is(at, "IFCURRENT") {
             options.if_current = true;
+            at += 1;
+        } else if arguments.is(at, "XX") {
+            options.if_present = true;
             at += 1;
         } else if arguments.is(at, "ALSO") && follows > 0 {
             let count = parse_integer(arguments.get(at + 1)).and_then(|count| usize::try_from(count).ok());
@@ -159,7 +164,7 @@ fn options(arguments: &Arguments<'_>, from: usize, node: &Node) -> Result<Option
             at += 2;
         }
     }
-    check_name(node, &options.cell.name)?;
+    check_member(node, &options.cell.name)?;
     options.also.iter().try_for_each(|value| check_value(node, &value.0))?;
     Ok(options)
 }
@@ -235,7 +240,9 @@ fn set(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> St
         // A value and how long it lives are one batch, where the key is.
         Ok(Setting { expires: Some(_), .. }) => call(arguments, session, node),
         // It decides by what is there, which others may have to be asked for.
-        Ok(Setting { write: Write::PutIfCurrent(..), .. }) => call(arguments, session, node),
+        Ok(Setting { write: Write::PutIfCurrent(..), .. } | Setting { if_present: true, .. }) => {
+            call(arguments, session, node)
+        }
         Ok(Setting { cell, write, .. }) => write_cell(arguments.get(1), cell, write, session, node),
         Err(refused) => refused.into(),
     }
@@ -246,12 +253,14 @@ struct Setting {
     cell: CellId,
     write: Write,
     expires: Option<(Deadline, usize)>,
+    /// Is it written only if the cell has a value?
+    if_present: bool,
 }
 
 impl Setting {
     fn parse(arguments: &Arguments<'_>, node: &Node) -> Result<Self, Reply> {
         check_value(node, arguments.get(3))?;
-        let Options { cell, also, if_current, lifetime } = options(arguments, 4, node)?;
+        let Options { cell, also, if_current, if_present, lifetime } = options(arguments, 4, node)?;
         if cell.kind == CellKind::Member {
             return Err(Reply::error("ERR a member has no value: SADD adds it, DOT.DEL with MEMBER removes it"));
         }
@@ -272,17 +281,20 @@ impl Setting {
             true => Write::PutIfCurrent(cell.clone(), values, observed),
             false => Write::PutObserved(cell.clone(), values, observed),
         };
-        Ok(Self { cell, write, expires })
+        Ok(Self { cell, write, expires, if_present })
     }
 }
 
 fn set_there(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) -> Done {
     let key = arguments.get(1);
-    let Setting { cell, write, expires } = Setting::parse(arguments, node)?;
+    let Setting { cell, write, expires, if_present } = Setting::parse(arguments, node)?;
     let ends_ms = match expires {
         Some((deadline, at)) => Some(deadline.parse(arguments, at, keys.now_ms(), "dot.set")?),
         None => None,
     };
+    if if_present && of_kind(keys, key, cell.kind, &Read::Cells(vec![cell.clone()]))?.of(cell.kind).next().is_none() {
+        return Ok(Reply::Null);
+    }
     let written = keys.write(key, &write)?;
     if let Some(ends_ms) = ends_ms {
         put_deadline(keys, key, ends_ms)?;
@@ -305,7 +317,7 @@ fn resolve(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>)
         2 if arguments.is(3 + takes, "FIELD") => CellId::field(arguments.get(4 + takes)),
         _ => return Err(Reply::syntax_error().into()),
     };
-    check_name(node, &cell.name)?;
+    check_member(node, &cell.name)?;
     let found = of_kind(keys, key, cell.kind, &Read::Cells(vec![cell.clone()]))?;
     let live = found.cell(&cell).map(|state| &state.live);
     let siblings: Vec<Vec<u8>> = live.map_or(Vec::new(), |live| {
@@ -463,7 +475,7 @@ fn write_cell(key: &[u8], cell: CellId, write: Write, session: &Session, node: &
 }
 
 fn conflicts(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
-    match Walk::parse(arguments, true, node) {
+    match Walk::parse(arguments, Listed::Conflicts, node) {
         Ok(walk) => walk.step(1, request(session, node, b"", Operation::Count)),
         Err(refused) => refused.into(),
     }

@@ -7,7 +7,7 @@ use replica::{Answer, ByteString, CellId, CellKind, Found, Keys, Operation, Read
 
 use crate::command::arguments::parse_float;
 use crate::command::refusal::{Done, Refused, refusal};
-use crate::command::requests::{Asker, check_name, request};
+use crate::command::requests::{Asker, check_member, check_name, request};
 use crate::command::sorted::{put, zadd, zadd_there};
 use crate::command::{Arguments, Command, ONE_KEY, READ, TWO_KEYS, WRITE, WRITE_IN_TURN, here, read_kind};
 use crate::dump::score_of;
@@ -112,7 +112,7 @@ fn of_members(
     members: std::ops::Range<usize>,
 ) -> Step {
     let cells: Vec<CellId> = members.map(|at| CellId::score(arguments.get(at))).collect();
-    if let Some(refused) = cells.iter().find_map(|cell| check_name(node, &cell.name).err()) {
+    if let Some(refused) = cells.iter().find_map(|cell| check_member(node, &cell.name).err()) {
         return refused.into();
     }
     let mut wanted = cells.clone();

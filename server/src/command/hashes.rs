@@ -1,6 +1,7 @@
 //! Hashes: a cell per field, with siblings of its own.
 
 use std::borrow::Cow;
+use std::collections::HashMap;
 use std::sync::Arc;
 
 use crdt::reading;
@@ -9,12 +10,12 @@ use replica::{ByteString, CellId, CellKind, Found, Keys, Read, Write, Written};
 use crate::command::arguments::parse_float;
 use crate::command::refusal::Done;
 use crate::command::scan::{Collection, scan};
-use crate::command::sets::{DRAWN_BYTES, Draws, by_chance, drawn};
+use crate::command::sets::{Draws, by_chance, drawn};
 use crate::command::strings::add_float;
 use crate::command::values::{of_kind, winner};
 use crate::command::{
-    Arguments, Command, ONE_KEY, READ, READ_FAST, REMOVE_FAST, WRITE_FAST, check_cells, check_name, check_value, here,
-    looks, names, read_kind, shown, there, write,
+    Arguments, Command, ONE_KEY, READ, READ_FAST, REMOVE_FAST, WRITE_FAST, check_cells, check_member, check_value,
+    here, looks, names, read_kind, there, write,
 };
 use crate::gather::Step;
 use crate::node::Node;
@@ -74,7 +75,7 @@ fn put(
     let mut fields = Vec::with_capacity(arguments.len() / 2 - 1);
     for at in (2..arguments.len()).step_by(2) {
         let (field, value) = (arguments.get(at), arguments.get(at + 1));
-        if let Err(refused) = check_name(node, field).and_then(|()| check_value(node, value)) {
+        if let Err(refused) = check_member(node, field).and_then(|()| check_value(node, value)) {
             return refused.into();
         }
         fields.push((ByteString::from(field), ByteString::from(value)));
@@ -91,7 +92,7 @@ fn field_of(keys: &Keys<'_, '_>, key: &[u8], field: &[u8]) -> Result<Option<Vec<
 
 fn hsetnx(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) -> Done {
     let (key, field) = (arguments.get(1), arguments.get(2));
-    check_name(node, field)?;
+    check_member(node, field)?;
     if field_of(keys, key, field)?.is_some() {
         return Ok(Reply::Integer(0));
     }
@@ -106,7 +107,7 @@ fn with_field(
     node: &Arc<Node>,
     reply: fn(Option<Cow<'_, [u8]>>) -> Reply,
 ) -> Step {
-    if let Err(refused) = check_name(node, arguments.get(2)) {
+    if let Err(refused) = check_member(node, arguments.get(2)) {
         return refused.into();
     }
     let field = CellId::field(arguments.get(2));
@@ -137,7 +138,11 @@ fn hmget(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> 
     asked.sort_unstable();
     asked.dedup();
     read_kind(session, node, arguments.get(1), Read::Cells(asked), CellKind::Field, move |found| {
-        Reply::Array(fields.iter().map(|field| shown(&found, field)).collect())
+        // A field that is named again shares its value.
+        let values = found.of(CellKind::Field).map(|(name, cell)| (name, reading::winner(&cell.live)));
+        let values: HashMap<&[u8], Reply> =
+            values.map(|(name, value)| (name, value.map(Cow::into_owned).into())).collect();
+        Reply::Array(fields.iter().map(|field| values.get(&field.name[..]).cloned().unwrap_or(Reply::Null)).collect())
     })
 }
 
@@ -183,7 +188,7 @@ fn hlen(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> S
 }
 
 fn hincrby(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
-    if let Err(refused) = check_name(node, arguments.get(2)) {
+    if let Err(refused) = check_member(node, arguments.get(2)) {
         return refused.into();
     }
     let Some(by) = parse_integer(arguments.get(3)) else { return Reply::not_an_integer().into() };
@@ -196,7 +201,7 @@ fn hincrby(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -
 
 fn hincrbyfloat(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) -> Done {
     let (key, field, by) = (arguments.get(1), arguments.get(2), arguments.get(3));
-    check_name(node, field)?;
+    check_member(node, field)?;
     if parse_float(by).is_some_and(|by| !by.is_finite()) {
         return Err(Reply::error("ERR value is NaN or Infinity").into());
     }
@@ -217,13 +222,9 @@ fn hrandfield(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, _: &Arc<Node>)
         (Draws::One, _) => fields.next().into(),
         (_, false) => Reply::array(fields),
         (_, true) => {
-            let (mut pairs, mut bytes) = (Vec::new(), 0);
+            let mut pairs = Vec::new();
             for field in fields {
                 let value = field_of(keys, key, &field)?.unwrap_or_default();
-                bytes += field.len() + value.len() + 64;
-                if bytes > DRAWN_BYTES {
-                    break;
-                }
                 pairs.push((field.into(), value.into()));
             }
             Reply::Pairs(pairs)

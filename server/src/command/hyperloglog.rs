@@ -1,9 +1,14 @@
 //! HyperLogLog: about how many different things; one cell, whose siblings are joined by the greatest of each register.
 
+mod sketch;
+
 use std::sync::Arc;
 
-use crdt::{Hll, Lattice as _, reading};
+use crdt::reading;
 use replica::{Answer, CellId, CellKind, Found, Keys, Operation, Read};
+
+use sketch::Sketch;
+pub(crate) use sketch::is_redis_sketch;
 
 use crate::command::refusal::{Done, Refused, first_refusal};
 use crate::command::requests::{Asker, call_at, request};
@@ -17,8 +22,6 @@ use crate::resp::Reply;
 use crate::session::Session;
 
 const GROUP: &str = "hyperloglog";
-/// What the value of such a key begins with.
-pub(crate) const MAGIC: &[u8] = b"HYLLdot1";
 
 pub(super) static COMMANDS: &[Command] = &[
     there("PFADD", -2, WRITE_FAST, ONE_KEY, GROUP, "Adds things; what is added at once is all counted.", pfadd),
@@ -31,21 +34,25 @@ fn not_one() -> Refused {
     Reply::error("WRONGTYPE Key is not a valid HyperLogLog string value.").into()
 }
 
-fn parse(bytes: &[u8]) -> Result<Hll, Refused> {
-    let body = bytes.strip_prefix(MAGIC).ok_or_else(not_one)?;
-    postcard::from_bytes(body).map_err(|_| not_one())
+fn parse(bytes: &[u8]) -> Result<Sketch, Refused> {
+    Sketch::parse(bytes).ok_or_else(not_one)
 }
 
-fn to_bytes(hll: &Hll) -> Vec<u8> {
-    // Writing into memory does not fail for such types.
-    [MAGIC, &postcard::to_allocvec(hll).unwrap_or_default()].concat()
+/// Adds one key's sketch to a union of keys.
+fn unite(all: &mut Sketch, one: &Sketch) -> Result<(), Refused> {
+    if !all.can_join(one) {
+        let why = "ERR a HyperLogLog from Redis and one started on Dotted use different hash functions, so their union would count elements twice: count them separately";
+        return Err(Reply::error(why).into());
+    }
+    all.join(one);
+    Ok(())
 }
 
 /// All siblings as one, and whether there are several.
-fn joined(found: &Found) -> Result<Option<(Hll, bool)>, Refused> {
+fn joined(found: &Found) -> Result<Option<(Sketch, bool)>, Refused> {
     let Some(cell) = found.cell(&CellId::value()) else { return Ok(None) };
     let siblings = reading::siblings(&cell.live);
-    let mut all: Option<Hll> = None;
+    let mut all: Option<Sketch> = None;
     for sibling in &siblings {
         let one = parse(&sibling.value)?;
         all.get_or_insert_default().join(&one);
@@ -53,7 +60,7 @@ fn joined(found: &Found) -> Result<Option<(Hll, bool)>, Refused> {
     Ok(all.map(|all| (all, siblings.len() > 1)))
 }
 
-fn value_of(keys: &Keys<'_, '_>, key: &[u8]) -> Result<Option<(Hll, bool)>, Refused> {
+fn value_of(keys: &Keys<'_, '_>, key: &[u8]) -> Result<Option<(Sketch, bool)>, Refused> {
     joined(&of_kind(keys, key, CellKind::Value, &Read::Cells(vec![CellId::value()]))?)
 }
 
@@ -62,10 +69,10 @@ fn pfadd(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) -
     let mut changes = before.is_none();
     let (mut hll, has_siblings) = before.unwrap_or_default();
     for thing in arguments.skip(2) {
-        changes |= hll.add(thing).is_some();
+        changes |= hll.add(thing);
     }
     if changes || has_siblings {
-        replace(keys, arguments.get(1), to_bytes(&hll), node)?;
+        replace(keys, arguments.get(1), hll.to_bytes(), node)?;
     }
     Ok(Reply::Integer(changes.into()))
 }
@@ -75,7 +82,7 @@ fn together(
     arguments: &Arguments<'_>,
     session: &Session,
     node: &Arc<Node>,
-    then: impl FnOnce(Hll) -> Step + 'static,
+    then: impl FnOnce(Sketch) -> Step + 'static,
 ) -> Step {
     if let Some(refused) = arguments.skip(1).find_map(|key| check_name(node, key).err()) {
         return refused.into();
@@ -88,15 +95,15 @@ fn together(
             if let Some(refused) = first_refusal(&answers, node) {
                 return refused.into();
             }
-            let mut all = Hll::default();
+            let mut all = Sketch::default();
             for answer in &answers {
                 let Answer::Found(found) = answer else { continue };
                 if found.kind.is_some_and(|kind| kind != CellKind::Value) {
                     return Reply::wrong_type().into();
                 }
-                match joined(found) {
-                    Ok(one) => one.into_iter().for_each(|(one, _)| all.join(&one)),
-                    Err(refused) => return refused.at_once(node),
+                if let Err(refused) = joined(found).and_then(|one| one.map_or(Ok(()), |(one, _)| unite(&mut all, &one)))
+                {
+                    return refused.at_once(node);
                 }
             }
             then(all)
@@ -111,7 +118,7 @@ fn pfcount(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -
 fn pfmerge(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
     let (to, asker, keeper) = (arguments.get(1).to_vec(), Asker::of(session), Arc::clone(node));
     together(arguments, session, node, move |all| {
-        let put = [b"DOT.PFJOIN".to_vec(), to.clone(), to_bytes(&all)].map(replica::ByteString);
+        let put = [b"DOT.PFJOIN".to_vec(), to.clone(), all.to_bytes()].map(replica::ByteString);
         call_at(&to, &Call::Command(put.into()), &asker, &keeper)
     })
 }
@@ -119,7 +126,7 @@ fn pfmerge(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -
 /// What PFMERGE does at its destination: joined with what is there, that nothing added meanwhile is lost.
 fn join(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) -> Done {
     let (mut hll, _) = value_of(keys, arguments.get(1))?.unwrap_or_default();
-    hll.join(&parse(arguments.get(2))?);
-    replace(keys, arguments.get(1), to_bytes(&hll), node)?;
+    unite(&mut hll, &parse(arguments.get(2))?)?;
+    replace(keys, arguments.get(1), hll.to_bytes(), node)?;
     Ok(Reply::ok())
 }

@@ -4,6 +4,8 @@ use std::sync::Arc;
 
 use replica::{Answer, CellKind, KeyHash, Operation, PartitionId, Read, Request, Write};
 
+use crate::budget::Budget;
+use crate::command::export;
 use crate::command::requests::{note_all, tell_missed};
 use crate::command::{
     ALL, ALL_KEYS, Arguments, Command, IN_TURN, NO_KEYS, ONE_KEY, READ_FAST, REMOVE, REMOVE_FAST, REMOVE_IN_TURN,
@@ -19,6 +21,9 @@ use crate::session::Session;
 /// How many partitions FLUSHALL empties at once, at most; and about how many keys, while other commands wait.
 const CLEARED_PARTITIONS: u64 = 32;
 const CLEARED_KEYS: u64 = 2_000;
+/// How many pages `KEYS` reads at once, and how many keys each has at most. A page takes up to a sixteenth of the budget.
+const LISTED_PAGES: usize = 8;
+const LISTED_KEYS: u32 = 100_000;
 /// How many bits the hash of a key has.
 const HASH_BITS: u32 = 48;
 /// How many bits of a cursor stand for the place within a partition.
@@ -95,16 +100,48 @@ pub(super) fn counted(answers: &[Answer]) -> u64 {
 }
 
 fn keys_like(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
-    let pattern = arguments.get(1).to_vec();
-    let all = Operation::Scan { from: KeyHash(0), count_keys: u32::MAX, conflicts_only: false };
-    Step::ask_all(everywhere(session, node, &all), move |answers, node| {
-        if let Some(refused) = first_refusal(&answers, node) {
-            return refused;
+    let first = Operation::Scan { from: KeyHash(0), count_keys: LISTED_KEYS, conflicts_only: false };
+    let listing = Listing {
+        pattern: arguments.get(1).to_vec(),
+        pages: everywhere(session, node, &first),
+        found: Vec::new(),
+        budget: Budget::of(node),
+    };
+    listing.step()
+}
+
+/// `KEYS` in progress. It reads a few pages at a time, and keeps only the keys that match.
+struct Listing {
+    pattern: Vec<u8>,
+    /// The pages that are yet to be read.
+    pages: Vec<Request>,
+    found: Vec<Reply>,
+    budget: Budget,
+}
+
+impl Listing {
+    fn step(mut self) -> Step {
+        if self.pages.is_empty() {
+            return Reply::Array(self.found).into();
         }
-        let pages =
-            answers.into_iter().flat_map(|answer| if let Answer::Page(keys, ..) = answer { keys } else { Vec::new() });
-        Reply::array(pages.filter(|(key, _)| glob::matches(&pattern, &key.0)).map(|(key, _)| key.0))
-    })
+        let asked = self.pages.split_off(self.pages.len().saturating_sub(LISTED_PAGES));
+        Step::Ask(
+            asked.clone(),
+            Box::new(move |answers, node| {
+                let taken = asked.into_iter().zip(answers).try_for_each(|(page, answer)| self.take(page, answer, node));
+                taken.map_or_else(Step::Reply, |()| self.step())
+            }),
+        )
+    }
+
+    fn take(&mut self, page: Request, answer: Answer, node: &Node) -> Result<(), Reply> {
+        let Answer::Page(keys, next, _) = answer else { return Err(refusal(&answer, node)) };
+        let matching = keys.into_iter().filter(|(key, _)| glob::matches(&self.pattern, &key.0));
+        self.found.extend(self.budget.collect(matching.map(|(key, _)| Reply::bulk(key.0)), Reply::size_bytes)?);
+        let rest = next.map(|from| Operation::Scan { from, count_keys: LISTED_KEYS, conflicts_only: false });
+        self.pages.extend(rest.map(|operation| Request { operation, ..page }));
+        Ok(())
+    }
 }
 
 fn randomkey(_: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
@@ -181,6 +218,17 @@ fn clear(mut partitions: Vec<Request>, at_once: u64) -> Step {
     )
 }
 
+/// Which keys a walk lists.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Listed {
+    /// Those that `EXISTS` counts.
+    Present,
+    /// Those with siblings or several types.
+    Conflicts,
+    /// The present ones, and streams that have consumer groups but no entries.
+    All,
+}
+
 /// A walk over the partitions: the cursor is the partition and the place in it, as one decimal number.
 pub(super) struct Walk {
     pub(super) from: u64,
@@ -189,12 +237,12 @@ pub(super) struct Walk {
     pattern: Option<Vec<u8>>,
     kind: Option<String>,
     count: u32,
-    conflicts_only: bool,
+    listed: Listed,
     found: Vec<Vec<u8>>,
 }
 
 fn scan(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
-    match Walk::parse(arguments, false, node) {
+    match Walk::parse(arguments, Listed::Present, node) {
         Ok(walk) => walk.step(1, request(session, node, b"", Operation::Count)),
         Err(refused) => refused.into(),
     }
@@ -202,13 +250,12 @@ fn scan(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> S
 
 impl Walk {
     /// From `cursor [MATCH pattern] [COUNT n] [TYPE t]`.
-    pub(super) fn parse(arguments: &Arguments<'_>, conflicts_only: bool, node: &Node) -> Result<Self, Reply> {
+    pub(super) fn parse(arguments: &Arguments<'_>, listed: Listed, node: &Node) -> Result<Self, Reply> {
         let from = std::str::from_utf8(arguments.get(1)).ok().and_then(|text| text.parse().ok());
         let from =
             from.filter(|from| partition_at(*from).is_some()).ok_or_else(|| Reply::error("ERR invalid cursor"))?;
         let partitions = node.slots.partitions();
-        let mut walk =
-            Self { from, partitions, pattern: None, kind: None, count: 10, conflicts_only, found: Vec::new() };
+        let mut walk = Self { from, partitions, pattern: None, kind: None, count: 10, listed, found: Vec::new() };
         for at in (2..arguments.len()).step_by(2) {
             if at + 1 >= arguments.len() {
                 return Err(Reply::syntax_error());
@@ -219,7 +266,7 @@ impl Walk {
                 let count = parse_integer(arguments.get(at + 1)).ok_or_else(Reply::not_an_integer)?;
                 let count = u64::try_from(count).ok().filter(|count| *count > 0).ok_or_else(Reply::syntax_error)?;
                 walk.count = count.min(100_000) as u32;
-            } else if arguments.is(at, "TYPE") && !conflicts_only {
+            } else if arguments.is(at, "TYPE") && listed == Listed::Present {
                 walk.kind = Some(arguments.text(at + 1).to_ascii_lowercase());
             } else {
                 return Err(Reply::syntax_error());
@@ -235,9 +282,11 @@ impl Walk {
         let ids: Vec<PartitionId> = all.skip(usize::from(first.number())).take(partitions).collect();
         let requests = ids.iter().map(|partition| {
             let place = if *partition == first { self.from & ((1 << PLACE_BITS) - 1) } else { 0 };
-            let hash = place << KeyHash::PAGE_BITS;
-            let operation =
-                Operation::Scan { from: KeyHash(hash), count_keys: self.count, conflicts_only: self.conflicts_only };
+            let (from, count_keys) = (KeyHash(place << KeyHash::PAGE_BITS), self.count);
+            let operation = match self.listed {
+                Listed::All => export::ask_for_page(from, count_keys),
+                listed => Operation::Scan { from, count_keys, conflicts_only: listed == Listed::Conflicts },
+            };
             Request { partition: *partition, operation, ..template.clone() }
         });
         let requests = requests.collect();
@@ -247,6 +296,10 @@ impl Walk {
                 for (partition, answer) in ids.iter().zip(answers) {
                     let (keys, next) = match answer {
                         Answer::Page(keys, next, _) => (keys, next),
+                        Answer::Found(found) => match export::page_in(&found) {
+                            Ok(page) => page,
+                            Err(refused) => return refused.into(),
+                        },
                         other => return refusal(&other, node).into(),
                     };
                     self.take(keys);

@@ -10,6 +10,7 @@ use replica::{
 
 use crate::command::requests::request;
 use crate::command::{Arguments, Command, IN_TURN, NO_KEYS, here};
+use crate::config::check_label;
 use crate::gather::Step;
 use crate::merges::dot_name;
 use crate::node::Node;
@@ -95,7 +96,8 @@ fn stage(arguments: &Arguments<'_>, node: &Arc<Node>) -> Result<Reply, Reply> {
                 for at in (3..arguments.len()).step_by(2) {
                     let value = arguments.text(at + 1);
                     if arguments.is(at, "ZONE") && at + 1 < arguments.len() {
-                        role.zone = value;
+                        role.zone =
+                            check_label(&value).map_err(|why| Reply::error(format!("ERR invalid zone: {why}")))?;
                     } else if arguments.is(at, "CAPACITY") && at + 1 < arguments.len() {
                         let capacity = parse_integer(value.as_bytes()).and_then(|n| u32::try_from(n).ok());
                         role.capacity = capacity.ok_or_else(|| {

@@ -4,14 +4,14 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use crdt::reading;
-use replica::{ByteString, CellKind, Keys, Position, Read, Start, Write};
+use replica::{ByteString, CellKind, CellState, Keys, Position, Read, Start, Write};
 
 use crate::command::blocking;
 use crate::command::refusal::{Done, Refused};
 use crate::command::values::{exists, of_kind, places_of};
 use crate::command::{
     ALL_BUT_LAST, Arguments, COUNTED, COUNTED_LATER, Command, IN_TURN, ONE_KEY, READ, READ_FAST, REMOVE, REMOVE_FAST,
-    REMOVE_IN_TURN, TWO_KEYS, WRITE, WRITE_FAST, check_name, here, read_kind, there,
+    REMOVE_IN_TURN, TWO_KEYS, WRITE, WRITE_FAST, check_name, here, looks, read_kind, there,
 };
 use crate::gather::Step;
 use crate::node::Node;
@@ -31,7 +31,7 @@ pub(super) static COMMANDS: &[Command] = &[
     here("LLEN", 2, READ_FAST, ONE_KEY, GROUP, "How many elements.", llen),
     here("LRANGE", 4, READ, ONE_KEY, GROUP, "Elements from one place to another.", lrange),
     here("LINDEX", 3, READ, ONE_KEY, GROUP, "The element at a place.", lindex),
-    here("LPOS", -3, READ, ONE_KEY, GROUP, "Where an element stands.", lpos),
+    looks("LPOS", -3, READ, ONE_KEY, GROUP, "Where an element stands.", lpos),
     there("LSET", 4, WRITE, ONE_KEY, GROUP, "Replaces the element at a place.", lset),
     there("LINSERT", 5, WRITE, ONE_KEY, GROUP, "Puts an element before or behind another.", linsert),
     there("LREM", 4, REMOVE, ONE_KEY, GROUP, "Removes elements that equal one.", lrem),
@@ -100,10 +100,38 @@ fn elements(keys: &Keys<'_, '_>, key: &[u8], end: End, count: u64) -> Result<Vec
     if count == 0 {
         return Ok(found);
     }
-    keys.walk(key, CellKind::Item, end.start(), &mut |name, cell| {
+    keys.walk_charged(key, CellKind::Item, end.start(), &mut |name, cell| {
         found.push((name.to_vec(), reading::winner(&cell.live).unwrap_or_default().into_owned()));
         if found.len() as u64 == count { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
     })?;
+    Ok(found)
+}
+
+/// Visits the positions and elements from an end on, without keeping them.
+fn search(
+    keys: &Keys<'_, '_>,
+    key: &[u8],
+    end: End,
+    visit: &mut impl FnMut(&[u8], &[u8]) -> ControlFlow<()>,
+) -> Result<(), Refused> {
+    let mut each = |name: &[u8], cell: &CellState| visit(name, &reading::winner(&cell.live).unwrap_or_default());
+    Ok(keys.walk(key, CellKind::Item, end.start(), &mut each)?)
+}
+
+/// The positions of the first `count` elements from an end that are wanted.
+fn positions(
+    keys: &Keys<'_, '_>,
+    key: &[u8],
+    (end, count): (End, u64),
+    wanted: &mut dyn FnMut(&[u8]) -> bool,
+) -> Result<Vec<ByteString>, Refused> {
+    let mut found = Vec::new();
+    if count > 0 {
+        search(keys, key, end, &mut |name, element| {
+            found.extend(wanted(element).then(|| ByteString::from(name)));
+            if found.len() as u64 == count { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
+        })?;
+    }
     Ok(found)
 }
 
@@ -140,9 +168,12 @@ fn push<'e>(
 }
 
 fn remove(keys: &mut Keys<'_, '_>, key: &[u8], found: &[Element]) -> Result<(), Refused> {
-    if !found.is_empty() {
-        let names = found.iter().map(|(name, _)| ByteString::from(name.as_slice())).collect();
-        keys.write(key, &Write::Remove(CellKind::Item, names))?;
+    remove_at(keys, key, found.iter().map(|(name, _)| ByteString::from(name.as_slice())).collect())
+}
+
+fn remove_at(keys: &mut Keys<'_, '_>, key: &[u8], positions: Vec<ByteString>) -> Result<(), Refused> {
+    if !positions.is_empty() {
+        keys.write(key, &Write::Remove(CellKind::Item, positions))?;
     }
     Ok(())
 }
@@ -224,47 +255,44 @@ fn lindex(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) ->
     })
 }
 
-fn lpos(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
+fn lpos(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, _: &Arc<Node>) -> Done {
     let (mut rank, mut count, mut most) = (1_i64, None, 0_u64);
     for at in (3..arguments.len()).step_by(2) {
         let natural = |what| arguments.natural(at + 1, &format!("ERR {what} can't be negative"));
-        let parsed = match arguments.word(at).as_str() {
+        match arguments.word(at).as_str() {
             _ if at + 1 == arguments.len() => Err(Reply::syntax_error().into()),
             "RANK" => arguments.integer(at + 1).map(|number| rank = number),
             "COUNT" => natural("COUNT").map(|number| count = Some(number)),
             "MAXLEN" => natural("MAXLEN").map(|number| most = number),
             _ => Err(Reply::syntax_error().into()),
-        };
-        if let Err(refused) = parsed {
-            return refused.at_once(node);
-        }
+        }?;
     }
     if rank == 0 {
-        return Reply::error(
-            "ERR RANK can't be zero: use 1 to start from the first match, 2 from the second ... or use negative to start from the end of the list",
-        )
-        .into();
+        let why = "ERR RANK can't be zero: use 1 to start from the first match, 2 from the second ... or use negative to start from the end of the list";
+        return Err(Reply::error(why).into());
     }
     if rank == i64::MIN {
-        return Reply::error(
-            "ERR value is out of range, value must between -9223372036854775807 and 9223372036854775807",
-        )
-        .into();
+        let why = "ERR value is out of range, value must between -9223372036854775807 and 9223372036854775807";
+        return Err(Reply::error(why).into());
     }
-    let element = arguments.get(2).to_vec();
-    read_kind(session, node, arguments.get(1), Read::All, CellKind::Item, move |found| {
-        let items: Vec<_> = found.of(CellKind::Item).collect();
-        let (len, look) = (items.len(), if most == 0 { items.len() } else { items.len().min(most as usize) });
-        let places: Vec<usize> = if rank > 0 { (0..look).collect() } else { (len - look..len).rev().collect() };
-        let equal =
-            places.into_iter().filter(|at| reading::winner(&items[*at].1.live).as_deref() == Some(&element[..]));
-        let mut equal = equal.skip((rank.unsigned_abs() - 1) as usize).map(Reply::count);
-        match count {
-            None => equal.next().unwrap_or(Reply::Null),
-            Some(0) => Reply::Array(equal.collect()),
-            Some(count) => Reply::Array(equal.take(count as usize).collect()),
-        }
-    })
+    let (key, wanted) = (arguments.get(1), count.map_or(1, |count| if count == 0 { u64::MAX } else { count }));
+    let (length, mut looked_at, mut skipped, mut found) = (len(keys, key)?, 0, rank.unsigned_abs() - 1, Vec::new());
+    if length > 0 {
+        search(keys, key, if rank > 0 { End::Left } else { End::Right }, &mut |_, element| {
+            looked_at += 1;
+            match element == arguments.get(2) {
+                true if skipped > 0 => skipped -= 1,
+                true => found.push(if rank > 0 { looked_at - 1 } else { length - looked_at } as i64),
+                false => {}
+            }
+            if found.len() as u64 == wanted || looked_at == most {
+                ControlFlow::Break(())
+            } else {
+                ControlFlow::Continue(())
+            }
+        })?;
+    }
+    Ok(if count.is_some() { Reply::array(found) } else { found.pop().into() })
 }
 
 fn lset(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, _: &Arc<Node>) -> Done {
@@ -278,8 +306,8 @@ fn lset(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, _: &Arc<Node>) -> Do
     if place >= count {
         return Err(Reply::error("ERR index out of range").into());
     }
-    if let Some((name, _)) = elements(keys, key, end, place + 1)?.pop() {
-        let put = Write::Put(CellKind::Item, vec![(ByteString(name), ByteString::from(arguments.get(3)))]);
+    if let Some(name) = positions(keys, key, (end, place + 1), &mut |_| true)?.pop() {
+        let put = Write::Put(CellKind::Item, vec![(name, ByteString::from(arguments.get(3)))]);
         keys.write(key, &put)?;
     }
     Ok(Reply::ok())
@@ -296,11 +324,16 @@ fn linsert(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>)
     if count == 0 {
         return Ok(Reply::Integer(0));
     }
-    let all = elements(keys, key, End::Left, u64::MAX)?;
-    let Some(at) = all.iter().position(|(_, element)| element == pivot) else { return Ok(Reply::Integer(-1)) };
-    let at = if before { at } else { at + 1 };
+    let Some(ByteString(at)) = positions(keys, key, (End::Left, 1), &mut |other| other == pivot)?.pop() else {
+        return Ok(Reply::Integer(-1));
+    };
+    let mut neighbour = None;
+    keys.walk(key, CellKind::Item, if before { Start::Before(&at) } else { Start::After(&at) }, &mut |name, _| {
+        neighbour = Some(name.to_vec());
+        ControlFlow::Break(())
+    })?;
     let dot = keys.next_dot();
-    let position = match (at.checked_sub(1).map(|low| &all[low].0), all.get(at).map(|(high, _)| high)) {
+    let position = match if before { (neighbour.as_ref(), Some(&at)) } else { (Some(&at), neighbour.as_ref()) } {
         (Some(low), Some(high)) => Position::between(low, high, &dot),
         (Some(last), None) => Position::after(last, &dot),
         (None, Some(first)) => Position::before(first, &dot),
@@ -323,11 +356,11 @@ fn lrem(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, _: &Arc<Node>) -> Do
         return Ok(Reply::Integer(0));
     }
     let end = if count < 0 { End::Right } else { End::Left };
-    let most = if count == 0 { usize::MAX } else { count.unsigned_abs() as usize };
-    let equal = elements(keys, key, end, u64::MAX)?.into_iter().filter(|(_, other)| other == element);
-    let equal: Vec<Element> = equal.take(most).collect();
-    remove(keys, key, &equal)?;
-    Ok(Reply::count(equal.len()))
+    let most = if count == 0 { u64::MAX } else { count.unsigned_abs() };
+    let equal = positions(keys, key, (end, most), &mut |other| other == element)?;
+    let removed = equal.len();
+    remove_at(keys, key, equal)?;
+    Ok(Reply::count(removed))
 }
 
 fn ltrim(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, _: &Arc<Node>) -> Done {
@@ -340,10 +373,10 @@ fn ltrim(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, _: &Arc<Node>) -> D
         }
         return Ok(Reply::ok());
     }
-    let first = elements(keys, key, End::Left, kept.start as u64)?;
-    let last = elements(keys, key, End::Right, (count - kept.end) as u64)?;
-    remove(keys, key, &first)?;
-    remove(keys, key, &last)?;
+    let first = positions(keys, key, (End::Left, kept.start as u64), &mut |_| true)?;
+    let last = positions(keys, key, (End::Right, (count - kept.end) as u64), &mut |_| true)?;
+    remove_at(keys, key, first)?;
+    remove_at(keys, key, last)?;
     Ok(Reply::ok())
 }
 

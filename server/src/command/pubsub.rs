@@ -197,5 +197,5 @@ fn tell(arguments: &Arguments<'_>, node: &Arc<Node>, topic: Topic) -> Step {
     if let Err(refused) = check_name(node, channel) {
         return refused.into();
     }
-    Reply::count(node.publish_everywhere(topic, channel, payload)).into()
+    crate::pubsub::publish(node, topic, channel, payload).map_or_else(|refused| refused, Reply::count).into()
 }

@@ -16,14 +16,16 @@ pub(super) enum Refused {
     Reply(Reply),
     /// The replica refused.
     Failure(Failure),
+    /// A script was stopped: the whole call is rolled back.
+    Abort(Failure),
 }
 
 impl Refused {
-    /// What the client is told; an error if the store failed, for then the whole batch must go.
+    /// The reply for the client; an error if the whole batch must be rolled back.
     pub(super) fn into_reply(self, node: &Node) -> Result<Reply, Failure> {
         match self {
             Refused::Reply(reply) => Ok(reply),
-            Refused::Failure(failure @ Failure::Store(_)) => Err(failure),
+            Refused::Failure(failure @ Failure::Store(_)) | Refused::Abort(failure) => Err(failure),
             Refused::Failure(failure) => Ok(refusal_of(&failure, node)),
         }
     }
@@ -34,7 +36,7 @@ impl Refused {
     pub(super) fn at_once(self, node: &Node) -> Step {
         match self {
             Refused::Reply(reply) => reply.into(),
-            Refused::Failure(failure) => refusal_of(&failure, node).into(),
+            Refused::Failure(failure) | Refused::Abort(failure) => refusal_of(&failure, node).into(),
         }
     }
 }
@@ -108,9 +110,7 @@ fn refusal_of(failure: &Failure, node: &Node) -> Reply {
         Failure::NotUnderstood => Reply::error("ERR the node that coordinates this key does not know the command"),
         Failure::Store(error) => Reply::error(format!("ERR {error}")),
         Failure::LooksOnly => Reply::error("ERR what maps keys may look at them only: it tried to write"),
-        Failure::TooMuch { limit_bytes } => Reply::error(format!(
-            "ERR this comes to more than {limit_bytes} bytes: ask for less at once (in a sweep, say less of each key, under fewer names)"
-        )),
+        Failure::TooMuch { limit_bytes } => Reply::error(crate::budget::too_much(*limit_bytes)),
         Failure::Busy { backlog_bytes } => Reply::error(format!(
             "BUSY {backlog_bytes} bytes wait for this node's disk, and it takes no more writes for now (CONFIG GET backlog-bytes); nothing was changed"
         )),

@@ -4,14 +4,14 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use replica::{
-    Answer, ByteString, CellId, CellKind, Context, Failure, Found, Operation, Part, PartitionId, Quorum, QuorumKind,
-    Read, Request, Tells, Write, Written,
+    Answer, ByteString, Capabilities, CellId, CellKind, Context, Failure, Found, Operation, Part, PartitionId, Quorum,
+    QuorumKind, Read, Request, Tells, Write, Written,
 };
 
 use crate::command::arguments::Arguments;
 use crate::command::refusal::refusal;
 use crate::command::{KeyPlaces, NO_KEYS, PAIRS, find};
-use crate::config::Setting;
+use crate::config::{MAX_NAME_BYTES, Setting};
 use crate::gather::{Finish, Step};
 use crate::node::Node;
 use crate::procedures::{self, Call, encode_command};
@@ -332,14 +332,30 @@ pub(super) fn read_kind(
     })
 }
 
+/// Checks the length of a key, channel, consumer group or consumer.
 pub(crate) fn check_name(node: &Node, name: &[u8]) -> Result<(), Reply> {
-    let limit = node.config.max_key_bytes.get();
+    check_length(name, node.config.max_key_bytes.get())
+}
+
+pub(super) fn check_length(name: &[u8], limit: u64) -> Result<(), Reply> {
     if name.len() as u64 <= limit {
         return Ok(());
     }
     Err(Reply::error(format!(
-        "ERR a key, member, field or channel of {} bytes is over the limit of {limit} (CONFIG GET max-key-bytes)",
+        "ERR a key, group, consumer or channel of {} bytes is over the limit of {limit} (CONFIG GET max-key-bytes)",
         name.len()
+    )))
+}
+
+/// Checks the length of a member or field: it may be as long as a value, once every connected node can store that.
+pub(crate) fn check_member(node: &Node, member: &[u8]) -> Result<(), Reply> {
+    check_value(node, member)?;
+    if member.len() as u64 <= MAX_NAME_BYTES || node.peers.all_have(Capabilities::LONG_NAMES) {
+        return Ok(());
+    }
+    Err(Reply::error(format!(
+        "ERR a member or field of {} bytes is over the limit of {MAX_NAME_BYTES} of an earlier release that a node of this cluster runs: upgrade it first",
+        member.len()
     )))
 }
 
@@ -371,7 +387,7 @@ pub(crate) fn check_cells_of(key: &[u8], cells: usize) -> Result<(), Reply> {
 
 pub(super) fn names(arguments: &Arguments<'_>, from: usize, node: &Node) -> Result<Vec<ByteString>, Reply> {
     check_cells(arguments)?;
-    let checked = arguments.skip(from).map(|name| check_name(node, name).map(|()| ByteString::from(name)));
+    let checked = arguments.skip(from).map(|name| check_member(node, name).map(|()| ByteString::from(name)));
     checked.collect()
 }
 

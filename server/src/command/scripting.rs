@@ -3,7 +3,9 @@
 
 pub(super) mod functions;
 mod interpreter;
+mod json;
 mod libraries;
+mod limits;
 mod patterns;
 mod structs;
 mod values;
@@ -11,7 +13,7 @@ mod values;
 use std::sync::Arc;
 use std::time::Duration;
 
-use replica::{ByteString, Keys};
+use replica::{ByteString, Keys, Operation};
 
 pub(crate) use interpreter::{Reach, Script, carry_out_script};
 use interpreter::{check_source, header};
@@ -56,13 +58,42 @@ fn evalsha(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -
     let mut list = arguments.to_kept();
     bring_source(&mut list, node);
     if list[0].0 == arguments.get(0) {
-        return Reply::error("NOSCRIPT No matching script. Please use EVAL.").into();
+        return no_script().into();
     }
     call_script(&Arguments::kept(&list), session, node)
 }
 
+fn no_script() -> Reply {
+    Reply::error("NOSCRIPT No matching script. Please use EVAL.")
+}
+
+/// Applies a command of a transaction to this node's script cache, in the order of the transaction: the coordinator has
+/// a cache of its own. Gives the reply if that is all the command does.
+pub(super) fn prepare_for_exec(command: &mut [ByteString], node: &Node) -> Option<Reply> {
+    let is_named =
+        |command: &[ByteString], names: &[&str]| names.iter().any(|name| Arguments::kept(command).is(0, name));
+    if is_named(command, &["SCRIPT"]) && !Arguments::kept(command).is(1, "HELP") {
+        return Some(script_reply(&Arguments::kept(command), node));
+    }
+    if is_named(command, &["EVAL", "EVAL_RO"]) {
+        node.scripts.keep(Arguments::kept(command).get(1));
+    }
+    bring_source(command, node);
+    is_named(command, &["EVALSHA", "EVALSHA_RO"]).then(no_script)
+}
+
+/// Extends the default timeout of a step's requests by the time that a script may run.
+pub(super) fn with_time_to_run(step: Step, node: &Node) -> Step {
+    let Step::Ask(mut requests, finish) = step else { return step };
+    let timeout_ms = u32::try_from(node.config.timeout_ms.get() + node.config.script_ms.get()).ok();
+    for request in requests.iter_mut().filter(|request| matches!(request.operation, Operation::Write(_))) {
+        request.timeout_ms = request.timeout_ms.or(timeout_ms);
+    }
+    Step::Ask(requests, Box::new(|answers, node| with_time_to_run(finish(answers, node), node)))
+}
+
 /// Makes an `EVAL` of an `EVALSHA` or `FCALL`, if this node knows the script, or the function.
-pub(super) fn bring_source(command: &mut [ByteString], node: &Node) {
+fn bring_source(command: &mut [ByteString], node: &Node) {
     functions::bring_library(command, node);
     if let [name, script, ..] = command
         && ["EVALSHA", "EVALSHA_RO"].iter().any(|known| name.0.eq_ignore_ascii_case(known.as_bytes()))
@@ -93,13 +124,17 @@ fn call_script(arguments: &Arguments<'_>, session: &Session, node: &Arc<Node>) -
         Ok(count) if count as u64 > (arguments.len() - 3) as u64 => {
             Reply::error("ERR Number of keys can't be greater than number of args").into()
         }
-        Ok(_) => call(arguments, session, node),
+        Ok(_) => with_time_to_run(call(arguments, session, node), node),
         Err(refused) => refused.at_once(node),
     }
 }
 
 fn script(arguments: &Arguments<'_>, _: &mut Session, node: &Arc<Node>) -> Step {
-    let reply = match (arguments.word(1).as_str(), arguments.len()) {
+    script_reply(arguments, node).into()
+}
+
+fn script_reply(arguments: &Arguments<'_>, node: &Node) -> Reply {
+    match (arguments.word(1).as_str(), arguments.len()) {
         ("LOAD", 3) => match check_source(arguments.get(2)) {
             Ok(()) => Reply::bulk(node.scripts.keep(arguments.get(2))),
             Err(refused) => refused,
@@ -120,8 +155,7 @@ fn script(arguments: &Arguments<'_>, _: &mut Session, node: &Arc<Node>) -> Step 
             Reply::wrong_number_of_arguments(&format!("script|{}", arguments.text(1).to_ascii_lowercase()))
         }
         _ => Reply::error(format!("ERR unknown subcommand '{}'. Try SCRIPT HELP.", arguments.text(1))),
-    };
-    reply.into()
+    }
 }
 
 fn eval_there(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) -> Done {
@@ -135,5 +169,5 @@ fn eval_there(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Nod
     let function = said.split(' ').find_map(|word| word.strip_prefix("call="));
     let reach = if is_reading { Reach::Reading } else { Reach::Anything };
     let script = Script { source, asker: arguments.asker(), reach, function, limit };
-    carry_out_script(&script, (&named, &others), Some(keys), node).map_err(Refused::Failure)
+    carry_out_script(&script, (&named, &others), Some(keys), node).map_err(Refused::Abort)
 }

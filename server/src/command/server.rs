@@ -6,6 +6,7 @@ use std::sync::atomic::Ordering;
 
 use replica::{Operation, PARTITIONS, PartitionId};
 
+use crate::budget::Budget;
 use crate::command::categories::{self, find_either};
 use crate::command::keys::counted;
 use crate::command::requests::everywhere_nearby;
@@ -406,7 +407,7 @@ fn config_get(arguments: &Arguments<'_>, node: &Node) -> Reply {
         ("save", String::new()),
         ("timeout", "0".to_owned()),
     ];
-    values.extend(node.config.settings().map(|setting| (setting.name, setting.to_string())));
+    values.extend(node.config.all().map(|setting| (setting.name, setting.to_string())));
     // What it was started with, where that cannot be changed.
     for setting in node.options.in_force.iter().filter(|setting| !setting.is_secret) {
         if !values.iter().any(|(known, _)| *known == setting.name) {
@@ -443,7 +444,7 @@ fn config_set(arguments: &Arguments<'_>, node: &Node) -> Reply {
             }
             continue;
         }
-        let Some(setting) = node.config.settings().into_iter().find(|setting| setting.name == name) else {
+        let Some(setting) = node.config.all().find(|setting| setting.name == name) else {
             return Reply::error(format!("ERR Unknown option or number of arguments for CONFIG SET - '{name}'"));
         };
         match setting.parse(&arguments.text(at + 1)) {
@@ -456,7 +457,7 @@ fn config_set(arguments: &Arguments<'_>, node: &Node) -> Reply {
     Reply::ok()
 }
 
-fn command(arguments: &Arguments<'_>, _: &mut Session, _: &Arc<Node>) -> Step {
+fn command(arguments: &Arguments<'_>, _: &mut Session, node: &Arc<Node>) -> Step {
     let named = || arguments.skip(2).map(find_either);
     let sub = arguments.text(1).to_ascii_uppercase();
     let reply = match sub.as_str() {
@@ -469,10 +470,14 @@ fn command(arguments: &Arguments<'_>, _: &mut Session, _: &Arc<Node>) -> Step {
         "INFO" if arguments.len() == 2 => Reply::Array(shown().map(|command| entry(command, None)).collect()),
         "INFO" => {
             let known = |(command, sub): (&Command, _)| entry(command, sub);
-            Reply::Array(named().map(|named| named.map_or(Reply::Null, known)).collect())
+            let entries = named().map(|named| named.map_or(Reply::Null, known));
+            Budget::of(node).collect(entries, Reply::size_bytes).map_or_else(|refused| refused, Reply::Array)
         }
         "DOCS" if arguments.len() == 2 => Reply::Map(shown().map(|command| documentation(command, None)).collect()),
-        "DOCS" => Reply::Map(named().flatten().map(|(command, sub)| documentation(command, sub)).collect()),
+        "DOCS" => {
+            let entries = named().flatten().map(|(command, sub)| documentation(command, sub));
+            Budget::of(node).collect(entries, |(_, docs)| docs.size_bytes()).map_or_else(|refused| refused, Reply::Map)
+        }
         "GETKEYS" if arguments.len() < 4 => Reply::wrong_number_of_arguments("command|getkeys"),
         "GETKEYS" => return keys_of(&arguments.after(2)).into(),
         _ => Reply::error(format!("ERR unknown subcommand '{}'. Try COMMAND HELP.", arguments.text(1))),

@@ -12,7 +12,7 @@ use crate::command::scan::{Collection, scan};
 use crate::command::values::of_kind;
 use crate::command::{
     ALL_KEYS, Arguments, COUNTED, Command, ONE_KEY, READ, READ_FAST, REMOVE_FAST, TWO_KEYS, WRITE_FAST, WRITE_IN_TURN,
-    check_name, here, looks, names, read_kind, there, write,
+    check_member, check_name, here, looks, names, read_kind, there, write,
 };
 use crate::dump::Contents;
 use crate::gather::Step;
@@ -106,7 +106,7 @@ fn is_member(found: &Found, member: &CellId) -> Reply {
 }
 
 fn sismember(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
-    if let Err(refused) = check_name(node, arguments.get(2)) {
+    if let Err(refused) = check_member(node, arguments.get(2)) {
         return refused.into();
     }
     let member = CellId::member(arguments.get(2));
@@ -193,9 +193,6 @@ pub(super) fn drawn(arguments: &Arguments<'_>) -> Result<Draws, Reply> {
     }
 }
 
-/// How large draws of which each may come again are together, at most.
-pub(super) const DRAWN_BYTES: usize = 64 * 1024 * 1024;
-
 /// Cells of one kind by chance, with their scores.
 pub(super) fn by_chance(
     keys: &Keys<'_, '_>,
@@ -209,12 +206,12 @@ pub(super) fn by_chance(
     if there == 0 {
         return Ok(Vec::new());
     }
-    let (places, limit_bytes) = match draws {
-        Draws::One => (vec![chance.u64(..there)], usize::MAX),
-        Draws::Repeated(count) => ((0..count).map(|_| chance.u64(..there)).collect(), DRAWN_BYTES),
-        Draws::Distinct(count) => (distinct(count, there, chance), usize::MAX),
+    let places = match draws {
+        Draws::One => vec![chance.u64(..there)],
+        Draws::Repeated(count) => (0..count).map(|_| chance.u64(..there)).collect(),
+        Draws::Distinct(count) => distinct(count, there, chance),
     };
-    Ok(keys.at_each(key, kind, &places, limit_bytes)?)
+    Ok(keys.at_each(key, kind, &places, usize::MAX)?)
 }
 
 /// So many of these places, each once.
@@ -238,7 +235,7 @@ fn distinct(count: u64, there: u64, chance: &mut fastrand::Rng) -> Vec<u64> {
 
 fn smove(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) -> Done {
     let (from, to, member) = (arguments.get(1), arguments.get(2), arguments.get(3));
-    check_name(node, member)?;
+    check_member(node, member)?;
     let cell = Read::Cells(vec![CellId::member(member)]);
     let found = of_kind(keys, from, CellKind::Member, &cell)?;
     if found.kind.is_none() {

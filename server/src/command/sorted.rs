@@ -16,7 +16,7 @@ use crate::command::sets::{Draws, by_chance, drawn};
 use crate::command::values::of_kind;
 use crate::command::{
     ALL_BUT_LAST, Arguments, COUNTED, COUNTED_LATER, Command, IN_TURN, KeyPlaces, ONE_KEY, READ, READ_FAST, REMOVE,
-    REMOVE_FAST, REMOVE_IN_TURN, TWO_KEYS, WRITE_FAST, WRITE_IN_TURN, blocking, call, check_cells, check_name, here,
+    REMOVE_FAST, REMOVE_IN_TURN, TWO_KEYS, WRITE_FAST, WRITE_IN_TURN, blocking, call, check_cells, check_member, here,
     looks, names, read_kind, there, write,
 };
 use crate::dump::{score_of, score_text};
@@ -209,7 +209,7 @@ impl Adding {
     fn pairs(&self, arguments: &Arguments<'_>, node: &Node) -> Result<Vec<(ByteString, f64)>, Refused> {
         let places = (self.from..arguments.len()).step_by(2);
         let pairs = places.map(|at| {
-            check_name(node, arguments.get(at + 1))?;
+            check_member(node, arguments.get(at + 1))?;
             Ok((ByteString::from(arguments.get(at + 1)), arguments.float(at)?))
         });
         pairs.collect()
@@ -294,7 +294,7 @@ fn add_score(keys: &mut Keys<'_, '_>, key: &[u8], member: &[u8], before: Option<
 
 fn zincrby(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) -> Done {
     let (key, by, member) = (arguments.get(1), arguments.float(2)?, arguments.get(3));
-    check_name(node, member)?;
+    check_member(node, member)?;
     let before = score_at(keys, key, member)?;
     if (before.unwrap_or(0.0) + by).is_nan() {
         return Err(Reply::error("ERR resulting score is not a number (NaN)").into());

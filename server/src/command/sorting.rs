@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use replica::{Answer, ByteString, CellId, CellKind, Found, Operation, Read, Request};
 
+use crate::budget::Budget;
 use crate::command::arguments::parse_float;
 use crate::command::permits::may_read_all;
 use crate::command::refusal::{Refused, first_refusal, refusal};
@@ -62,6 +63,15 @@ impl Pattern {
         check_name(node, &key).ok()?;
         let read = Read::Cells(vec![Self::cell(field.as_deref())]);
         Some(request_with(asker.quorums, node, &key, Operation::Read(read)))
+    }
+
+    /// The memory that the pattern takes for one element, before any value is read.
+    fn bytes_for(&self, element: &[u8]) -> usize {
+        match self {
+            Pattern::Element => element.len(),
+            Pattern::Key { name, field } => name.len() + element.len() + field.as_ref().map_or(0, Vec::len),
+            Pattern::Nothing => 0,
+        }
     }
 
     fn cell(field: Option<&[u8]>) -> CellId {
@@ -254,8 +264,17 @@ pub(super) fn looks_elsewhere(arguments: &Arguments<'_>, node: &Node) -> bool {
     is_sort && !node.slots.are_one() && named.map(|at| arguments.get(at + 1)).any(is_elsewhere)
 }
 
+/// Checks that applying each pattern to each element fits the command's memory budget.
+fn check_patterns(patterns: &[Pattern], elements: &[Vec<u8>], node: &Node) -> Result<(), Reply> {
+    let budget = Budget::of(node);
+    elements.iter().try_for_each(|element| patterns.iter().try_for_each(|it| budget.charge(it.bytes_for(element))))
+}
+
 /// Reads what the elements are ordered by, orders them, and reads what is to be shown.
 fn weigh(elements: Vec<Vec<u8>>, sorting: Sorting, node: &Arc<Node>) -> Step {
+    if let Err(refused) = check_patterns(std::slice::from_ref(&sorting.by), &elements, node) {
+        return refused.into();
+    }
     let requests = elements.iter().filter_map(|element| sorting.by.request(element, &sorting.asker, node)).collect();
     Step::Ask(
         requests,
@@ -285,6 +304,9 @@ fn show(ordered: Vec<Vec<u8>>, sorting: Sorting, node: &Arc<Node>) -> Step {
     }
     if ordered.len().saturating_mul(sorting.gets.len()) > GETS {
         return Reply::error(format!("ERR SORT reads up to {GETS} other keys: use LIMIT")).into();
+    }
+    if let Err(refused) = check_patterns(&sorting.gets, &ordered, node) {
+        return refused.into();
     }
     let wanted = |element: &Vec<u8>| -> Vec<Option<Request>> {
         sorting.gets.iter().map(|get| get.request(element, &sorting.asker, node)).collect()

@@ -17,7 +17,6 @@ use crate::command::{
 };
 use crate::gather::Step;
 use crate::node::Node;
-use crate::procedures::SAID_BYTES;
 use crate::resp::{Reply, parse_integer};
 use crate::session::Session;
 
@@ -225,13 +224,7 @@ fn mget(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> S
                 _ => Reply::Null,
             };
             let values: Vec<Reply> = answers.into_iter().map(value).collect();
-            let all = Reply::Array(places.iter().map(|place| values[*place].clone()).collect());
-            if all.strings_bytes() > values.iter().map(Reply::strings_bytes).sum::<usize>() + SAID_BYTES {
-                return Reply::error(format!(
-                    "ERR keys that are named again come to more than {SAID_BYTES} bytes: name each once"
-                ));
-            }
-            all
+            Reply::Array(places.iter().map(|place| values[*place].clone()).collect())
         })
     })
 }

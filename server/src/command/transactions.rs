@@ -6,13 +6,14 @@ use std::sync::Arc;
 
 use replica::{Answer, ByteString, Operation};
 
+use crate::budget::Budget;
 use crate::command::across;
 use crate::command::refusal::refusal;
 use crate::command::requests::{Asker, call_on, check_name, request};
-use crate::command::scripting::bring_source;
+use crate::command::scripting::{prepare_for_exec, with_time_to_run};
 use crate::command::sorting::looks_elsewhere;
 use crate::command::with::with_options;
-use crate::command::{ALL_KEYS, ANYWHERE, Arguments, Command, IN_TURN, NO_KEYS, find, here, keyless};
+use crate::command::{ALL_KEYS, ANYWHERE, Arguments, Command, IN_TURN, KeyPlaces, NO_KEYS, find, here, keyless};
 use crate::gather::Step;
 use crate::node::Node;
 use crate::procedures::{self, Call};
@@ -114,9 +115,39 @@ fn exec(_: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
     if transaction.is_broken {
         return Reply::error("EXECABORT Transaction discarded because of previous errors.").into();
     }
-    let mut commands = transaction.commands;
-    commands.iter_mut().for_each(|command| bring_source(command, node));
-    let keys = match keys_of(&commands, &watched, node) {
+    let (mut commands, mut answered, budget) = (Vec::new(), Vec::new(), Budget::of(node));
+    for (place, mut command) in transaction.commands.into_iter().enumerate() {
+        if let Some(reply) = prepare_for_exec(&mut command, node) {
+            answered.push((place, reply));
+            continue;
+        }
+        // A script that is called by name now has its whole source.
+        if let Err(refused) = budget.charge(command.iter().map(|word| word.0.len()).sum()) {
+            return refused.into();
+        }
+        commands.push(command);
+    }
+    let has_script = commands.iter().filter_map(|command| find(&command[0].0)).any(|it| it.keys == KeyPlaces::Scripted);
+    let step = send(commands, &watched, session, node);
+    let step = if has_script { with_time_to_run(step, node) } else { step };
+    if answered.is_empty() { step } else { step.map_reply(|reply| interleave(reply, answered)) }
+}
+
+/// Puts the replies that this node gave itself in their places among those of the coordinator.
+fn interleave(reply: Reply, answered: Vec<(usize, Reply)>) -> Reply {
+    let Reply::Array(others) = reply else { return reply };
+    let (mut all, mut others) = (Vec::new(), others.into_iter());
+    for (place, reply) in answered {
+        all.extend(others.by_ref().take(place - all.len()));
+        all.push(reply);
+    }
+    all.extend(others);
+    Reply::Array(all)
+}
+
+/// Sends the commands of a transaction to the coordinator of their slot, or to that of each slot.
+fn send(commands: Vec<Vec<ByteString>>, watched: &Watched, session: &mut Session, node: &Arc<Node>) -> Step {
+    let keys = match keys_of(&commands, watched, node) {
         Ok(keys) => keys,
         // What is watched guards what is in its slot.
         Err(_) if watched.is_empty() && node.config.cross_slot.get() > 0 => {

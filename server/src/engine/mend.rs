@@ -15,6 +15,7 @@ use std::sync::Arc;
 
 use super::checked::Checked;
 use super::ledger::{Entry, Ledger};
+use super::long_keys::LongKeys;
 use super::note::{Missing, NOTE, Note};
 use super::rescue::Tables;
 use super::salvage::{salvage, salvage_by_name};
@@ -70,7 +71,7 @@ pub fn mend(
             note_end(&path, old.as_ref(), loss)?;
             copy(old.as_ref(), tables.as_ref(), records.as_ref(), wanted, loss)?;
         }
-        complete(&records, loss)?;
+        complete(&LongKeys::over(Arc::clone(&records)), loss)?;
         records.sync()?;
         if is_refilled {
             File::create(mending.join(REFILLED))?.sync_all()?;

@@ -9,11 +9,11 @@ use tokio::sync::oneshot;
 
 use super::problem::{Problem, refused};
 use crate::acl::User;
+use crate::budget::Budget;
 use crate::command::{self, Arguments};
 use crate::gather::Step;
 use crate::node::Node;
 use crate::resp::{Protocol, Reply};
-use crate::seen::Seen;
 use crate::session::Session;
 
 /// How many requests may wait for their turn.
@@ -124,15 +124,20 @@ async fn carry_out(
 
 /// What has begun is carried out to its end, whoever is gone; nobody waits on for who is.
 async fn follow(mut step: Step, node: &Arc<Node>, asker: &mut oneshot::Sender<Vec<Reply>>) -> Reply {
+    let mut budget = Budget::of(node);
     loop {
         step = match step {
-            Step::Reply(reply) => return reply,
+            Step::Reply(reply) => return budget.finish(reply),
             Step::Replies(_) => return Reply::error("ERR this command needs a connection of its own"),
             Step::Wait(outcome) => tokio::select! {
                 reply = outcome => return reply,
                 () = asker.closed() => return Reply::Null,
             },
-            Step::Ask(requests, finish) => finish(Seen::ask_all(None, node, requests).await, node),
+            Step::Ask(requests, finish) => {
+                let answers;
+                (answers, budget) = budget.ask_all(None, node, requests).await;
+                finish(answers, node)
+            }
         };
     }
 }

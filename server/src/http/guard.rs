@@ -11,9 +11,9 @@ use axum::response::{IntoResponse as _, Response};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 
-use super::App;
 use super::commands::USER;
 use super::problem::problem;
+use super::{App, headers};
 use crate::acl::{Occasion, User};
 use crate::config::MAX_VALUE_BYTES;
 
@@ -21,6 +21,12 @@ use crate::config::MAX_VALUE_BYTES;
 const REQUEST_TIME: Duration = Duration::from_secs(120);
 
 pub(super) async fn check(State(app): State<App>, request: Request, next: Next) -> Response {
+    let mut response = serve(app, request, next).await;
+    headers::finish(response.headers_mut());
+    response
+}
+
+async fn serve(app: App, request: Request, next: Next) -> Response {
     if is_of_another_site(request.headers(), !app.node.acl.is_open()) {
         return problem(StatusCode::FORBIDDEN, "DENIED", "pages of other sites may not ask here").into_response();
     }
@@ -41,14 +47,14 @@ pub(super) async fn check(State(app): State<App>, request: Request, next: Next) 
         let why = format!("a request has at most {MAX_VALUE_BYTES} bytes");
         return problem(StatusCode::PAYLOAD_TOO_LARGE, "ERR", &why).into_response();
     }
+    if let Err(refused) = headers::check(request.method(), request.uri().path(), request.headers()) {
+        return refused.into_response();
+    }
     let user = user.unwrap_or_else(|| app.node.acl.default_user());
     let served = USER.scope(user, tokio::time::timeout(REQUEST_TIME, next.run(request))).await;
-    let mut response = served.unwrap_or_else(|_| {
+    served.unwrap_or_else(|_| {
         problem(StatusCode::GATEWAY_TIMEOUT, "TIMEOUT", "the request took more than two minutes").into_response()
-    });
-    // Values are whatever somebody has written: they are never taken for a page.
-    response.headers_mut().insert(header::X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
-    response
+    })
 }
 
 fn announced_bytes(headers: &HeaderMap) -> Option<u64> {

@@ -5,7 +5,8 @@
 //! | `GET` | the value; 300 and all of them, if there are siblings; 404 |
 //! | `PUT`, `POST` | replaces what the coordinator sees, as `SET` does |
 //! | the same with `X-Dotted-Context` | replaces exactly what that context has seen (`-`: nothing) |
-//! | the same with `If-Match: "context"` | replaces it only if there is nothing else |
+//! | the same with `If-Match: "context"` | replaces it only if there is a value, and none that the context has not seen |
+//! | the same with `If-Match: *` | writes only if there is a value |
 //! | the same with `If-None-Match: *` | writes only if there is nothing |
 //! | `DELETE` | removes what the coordinator sees, or what the context has seen |
 
@@ -16,17 +17,17 @@ use axum::extract::{Query, State};
 use axum::http::{HeaderMap, HeaderName, HeaderValue, StatusCode, Uri, header};
 use axum::response::{IntoResponse as _, Response};
 use percent_encoding::percent_decode_str;
+use replica::Capabilities;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::App;
 use super::commands::{Words, words};
+use super::headers::{CONTEXT, names};
 use super::json;
 use super::problem::{Problem, bad_request, problem, refused};
 use crate::resp::Reply;
 
-/// Carries the context: of what was read, or of what was written.
-const CONTEXT: HeaderName = HeaderName::from_static("x-dotted-context");
 /// Says how many siblings there are now.
 const SIBLINGS: HeaderName = HeaderName::from_static("x-dotted-siblings");
 /// Who took part, if that was asked for: owners, those that stood in for owners, and who of both has it on disk.
@@ -135,14 +136,17 @@ impl Errand {
         let command = self.choices.in_field(words([b"DOT.GET", &key_in(uri, "/kv/")[..]]));
         let reply = self.run(command).await;
         let (context, siblings) = siblings_of(reply)?;
-        let Some(context) = context else { return Err(missing()) };
+        let Some(context) = context else {
+            return Err(if headers.contains_key(header::IF_MATCH) { not_current() } else { missing() });
+        };
+        if names(headers, &header::IF_MATCH, &context).is_some_and(|is_current| !is_current || siblings.is_empty()) {
+            return Err(not_current());
+        }
         let of = context_headers(&context);
         if siblings.is_empty() {
             return Ok((of, missing()).into_response());
         }
-        let known = headers.get(header::IF_NONE_MATCH).and_then(|known| known.to_str().ok()).unwrap_or_default();
-        let tag = format!("\"{context}\"");
-        if known.split(',').map(|it| it.trim().trim_start_matches("W/")).any(|it| it == tag || it == "*") {
+        if names(headers, &header::IF_NONE_MATCH, &context) == Some(true) {
             return Ok((StatusCode::NOT_MODIFIED, of).into_response());
         }
         if let [Reply::Map(only)] = siblings.as_slice()
@@ -162,24 +166,36 @@ impl Errand {
         if choices.ttl_ms.is_some() && (choices.field.is_some() || matches!(seen, Seen::Context(_) | Seen::Only(_))) {
             choices.without_expiry()?;
         }
-        let (context, only) = match seen {
-            Seen::Context(context) => (context, false),
-            Seen::Only(context) => (context, true),
-            Seen::Unsaid | Seen::Nothing => {
-                let must_be_new = matches!(seen, Seen::Nothing);
-                let reply = self.run(choices.plain_write(&key, body, must_be_new)).await;
-                return match reply {
-                    Reply::Error(why) => Err(refused(&why)),
-                    Reply::Null | Reply::Integer(0) if must_be_new => {
+        // A coordinator of an earlier release does not know XX.
+        let must_exist = self.app.node.peers.all_have(Capabilities::WHOLE_COPIES).then_some("XX");
+        let (context, conditions) = match seen {
+            Seen::Context(context) => (context, [None, None]),
+            Seen::Only(context) => {
+                let must_exist = must_exist.filter(|_| context != b"-");
+                (context, [Some("IFCURRENT"), must_exist])
+            }
+            // There is no HSET for existing fields only, so this replaces the siblings that a read finds.
+            Seen::Something if choices.field.is_some() => {
+                let read = choices.in_field(words([b"DOT.GET", &key[..]]));
+                let (context, siblings) = siblings_of(self.run(read).await)?;
+                let context = context.filter(|_| !siblings.is_empty()).ok_or_else(not_current)?;
+                (context.into_bytes(), [None, must_exist])
+            }
+            Seen::Unsaid | Seen::Something | Seen::Nothing => {
+                let reply = self.run(choices.plain_write(&key, body, &seen)).await;
+                return match (reply, seen) {
+                    (Reply::Error(why), _) => Err(refused(&why)),
+                    (Reply::Null | Reply::Integer(0), Seen::Nothing) => {
                         Err(problem(StatusCode::PRECONDITION_FAILED, "ERR", "there is something already"))
                     }
+                    (Reply::Null, _) => Err(not_current()),
                     _ => Ok(StatusCode::NO_CONTENT.into_response()),
                 };
             }
         };
-        let only = only.then_some(&b"IFCURRENT"[..]);
-        let command = words([b"DOT.SET", &key[..], &context, body].into_iter().chain(only));
-        let command = choices.in_field(command);
+        let conditions = conditions.into_iter().flatten().map(str::as_bytes);
+        let command =
+            self.choices.in_field(words([b"DOT.SET", &key[..], &context, body].into_iter().chain(conditions)));
         written(self.run(command).await)
     }
 
@@ -202,7 +218,9 @@ impl Errand {
                 let command = self.choices.in_field(words([b"DOT.DEL", &key[..], &context]));
                 written(self.run(command).await)
             }
-            Seen::Only(_) | Seen::Nothing => Err(bad_request("DELETE takes X-Dotted-Context, or nothing")),
+            Seen::Only(_) | Seen::Something | Seen::Nothing => {
+                Err(bad_request("DELETE takes X-Dotted-Context, or nothing"))
+            }
         }
     }
 
@@ -256,6 +274,11 @@ fn context_headers(context: &str) -> HeaderMap {
     headers
 }
 
+fn not_current() -> Problem {
+    let why = "there is no value, or there is something the context has not seen: read it, and try again";
+    problem(StatusCode::PRECONDITION_FAILED, "ERR", why)
+}
+
 fn missing() -> Problem {
     problem(StatusCode::NOT_FOUND, "ERR", "no such key")
 }
@@ -291,6 +314,8 @@ enum Seen {
     Context(Vec<u8>),
     /// This, and nothing else may be there.
     Only(Vec<u8>),
+    /// Something must be there.
+    Something,
     /// Nothing may be there.
     Nothing,
 }
@@ -301,9 +326,10 @@ impl Seen {
         match (header(CONTEXT), header(header::IF_MATCH), header(header::IF_NONE_MATCH)) {
             (None, None, None) => Ok(Self::Unsaid),
             (Some(context), None, None) => Ok(Self::Context(context)),
+            (None, Some(all), None) if all == b"*" => Ok(Self::Something),
             (None, Some(tag), None) => match tag.strip_prefix(b"\"").and_then(|tag| tag.strip_suffix(b"\"")) {
-                Some(context) => Ok(Self::Only(context.to_vec())),
-                None => Err(bad_request("If-Match takes one ETag, in its quotes")),
+                Some(context) if !context.contains(&b'"') => Ok(Self::Only(context.to_vec())),
+                _ => Err(bad_request("If-Match takes * or one ETag, in its quotes")),
             },
             (None, None, Some(all)) if all == b"*" => Ok(Self::Nothing),
             (None, None, Some(_)) => Err(bad_request("If-None-Match takes * where something is written")),
@@ -327,13 +353,15 @@ pub(super) async fn write(
 
 impl Choices {
     /// As somebody writes who knows nothing of contexts.
-    fn plain_write(&self, key: &[u8], value: &[u8], must_be_new: bool) -> Words {
+    fn plain_write(&self, key: &[u8], value: &[u8], seen: &Seen) -> Words {
+        let must_be_new = matches!(seen, Seen::Nothing);
         match &self.field {
             Some(field) if must_be_new => words([b"HSETNX", key, field.as_bytes(), value]),
             Some(field) => words([b"HSET", key, field.as_bytes(), value]),
             None => {
                 let expiry = self.ttl_ms.into_iter().flat_map(|ms| [String::from("PX"), ms.to_string()]);
-                let options = expiry.chain(must_be_new.then(|| "NX".to_owned()));
+                let must_exist = matches!(seen, Seen::Something).then_some("XX");
+                let options = expiry.chain(must_be_new.then_some("NX").or(must_exist).map(str::to_owned));
                 words([b"SET", key, value]).into_iter().chain(words(options)).collect()
             }
         }
@@ -344,10 +372,7 @@ impl Choices {
 fn written(reply: Reply) -> Result<Response, Problem> {
     match reply {
         Reply::Error(why) => Err(refused(&why)),
-        Reply::Null | Reply::NullArray => {
-            let why = "there is something the context has not seen: read it, and try again";
-            Err(problem(StatusCode::PRECONDITION_FAILED, "ERR", why))
-        }
+        Reply::Null | Reply::NullArray => Err(not_current()),
         Reply::Array(parts) => match parts.as_slice() {
             [Reply::Bulk(context), Reply::Integer(siblings)] => {
                 let mut headers = context_headers(&String::from_utf8_lossy(context));

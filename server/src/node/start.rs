@@ -18,7 +18,7 @@ use uuid::Uuid;
 use crate::acl::Acl;
 use crate::buckets::Buckets;
 use crate::clients::Clients;
-use crate::config::{Config, Placement, ServeOptions};
+use crate::config::{Config, Placement, ServeOptions, check_label};
 use crate::cursors::Cursors;
 use crate::disk::{self, Disk, Durability};
 use crate::drain::Drain;
@@ -72,6 +72,8 @@ impl Node {
     /// # Errors
     /// As [`Node::start`].
     pub fn start_with(options: ServeOptions, application: Arc<dyn Procedures>) -> Result<Running, Error> {
+        let name = options.name.as_deref().map(check_label).transpose();
+        let name = name.map_err(|why| Error::Setting("--name".to_owned(), why))?;
         let acl = Acl::new(&options)?;
         let lock = if options.is_in_memory() { None } else { Some(identity::lock(&options.data)?) };
         let (clients, peers) = listen(&options)?;
@@ -96,7 +98,7 @@ impl Node {
             tracing::warn!(free_bytes, "{data} is nearly full: the node ends at a write that has no room; make some");
         }
 
-        let name = options.name.clone().unwrap_or_else(|| peer_address.to_string());
+        let name = name.unwrap_or_else(|| peer_address.to_string());
         let members = if options.alone {
             members.map(|kept| kept.alone(identity.node, ClusterId(Some(Uuid::new_v4()))))
         } else {

@@ -91,6 +91,21 @@ impl Reply {
         }
     }
 
+    /// About how many bytes it has on the wire: its strings, and 16 for each element. O(its parts).
+    #[must_use]
+    pub fn size_bytes(&self) -> usize {
+        16 + match self {
+            Self::Bulk(bytes) => bytes.len(),
+            Self::Simple(text) => text.len(),
+            Self::Error(text) | Self::Verbatim(text) | Self::Decimal(text) => text.len(),
+            Self::Array(all) | Self::Set(all) | Self::Push(all) => all.iter().map(Self::size_bytes).sum(),
+            Self::Map(pairs) | Self::Pairs(pairs) | Self::Keyed(pairs) | Self::Attribute(pairs) => {
+                pairs.iter().map(|(name, value)| name.size_bytes() + value.size_bytes()).sum()
+            }
+            Self::Integer(_) | Self::Double(_) | Self::Boolean(_) | Self::Null | Self::NullArray => 0,
+        }
+    }
+
     /// A status.
     pub const fn status(text: &'static str) -> Self {
         Self::Simple(Cow::Borrowed(text))

@@ -54,7 +54,12 @@ pub fn beside_entries(name: &[u8]) -> ByteString {
 #[must_use]
 pub fn note_beside_entries(name: &[u8]) -> Option<&[u8]> {
     let name = name.strip_prefix(&EntryId::MIN.name().0[..])?;
-    (matches!(name.first(), Some(b'G' | b'g' | b'c' | b'p')) && name.len() <= NAME_BYTES).then_some(name)
+    is_note(name).then_some(name)
+}
+
+/// Can a note have this name?
+pub(crate) fn is_note(name: &[u8]) -> bool {
+    matches!(name.first(), Some(b'G' | b'g' | b'c' | b'p')) && name.len() <= NAME_BYTES
 }
 
 /// How long the name of a note is at most: those of a group and of a consumer, and what stands before them.
@@ -131,6 +136,11 @@ impl Notes {
     /// Forgets a consumer.
     pub fn no_consumer(&mut self, group: &[u8], name: &[u8]) {
         self.removed.push(ByteString(within(b'c', group, name)));
+    }
+
+    /// The names and values of the notes to be written.
+    pub(crate) fn into_cells(self) -> Vec<(ByteString, ByteString)> {
+        self.put
     }
 
     /// Writes them; says how many there were of those that were removed.

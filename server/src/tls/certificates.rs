@@ -90,16 +90,22 @@ impl Certificates {
         if self.now(|now| now.stamps == stamps) {
             return Ok(false);
         }
-        let fresh = Now::read(&self.options);
-        let mut now = self.now.write().unwrap_or_else(PoisonError::into_inner);
-        match fresh {
-            Ok(fresh) => *now = fresh,
-            Err(why) => {
-                now.stamps = stamps;
-                return Err(why);
-            }
+        let reloaded = self.reload();
+        if reloaded.is_err() {
+            self.now.write().unwrap_or_else(PoisonError::into_inner).stamps = stamps;
         }
-        Ok(true)
+        reloaded
+    }
+
+    /// Reads the files again, and says whether there are any.
+    ///
+    /// # Errors
+    /// As [`Certificates::new`]; the certificates stay as they were.
+    pub(crate) fn reload(&self) -> Result<bool, Error> {
+        let fresh = Now::read(&self.options)?;
+        let has_files = !fresh.stamps.is_empty();
+        *self.now.write().unwrap_or_else(PoisonError::into_inner) = fresh;
+        Ok(has_files)
     }
 }
 

@@ -1,8 +1,9 @@
 //! `dotted backup` and `dotted restore`: keys as a file of commands that make them.
 //!
 //! A backup is what redis-cli `--pipe` takes, in the protocol's own words, with a last command that no server minds:
-//! `ECHO "dotted-backup <version> <keys> <CRC32 of all before, hexadecimal>"`, where the version is 3 if there are functions or
-//! buckets, else 2 if there are groups that read streams, and else 1. Restored, every write gets dots of the cluster
+//! `ECHO "dotted-backup <version> <keys> <CRC32 of all before, hexadecimal>"`, where the version is 4 if there is a
+//! `DOT.IMPORT`, else 3 if there are functions or buckets, else 2 if there are consumer groups, and else 1.
+//! Restored, every write gets dots of the cluster
 //! it comes into: no dot of the old one is ever used again.
 
 use std::fs::File;
@@ -13,8 +14,10 @@ use clap::Args;
 use redis_protocol::resp2::decode::decode;
 
 use crate::error::Error;
-use crate::tools::client::{ServerOptions, Words, bytes, encode, items, number, words};
+use crate::files;
+use crate::tools::client::{Client, ServerOptions, Words, bytes, encode, items, number, words};
 use crate::tools::copy::{KEYS_DONE, Outcome, Present, SEND_BYTES, Sink, ToServer, copy, key_of};
+use crate::tools::import::note_other_sources;
 use crate::tools::progress::bar;
 
 const MARK: &str = "dotted-backup";
@@ -22,13 +25,17 @@ const MARK: &str = "dotted-backup";
 /// The flags of `dotted backup`.
 #[derive(Args, Clone, Debug)]
 pub struct BackupOptions {
-    /// The file to write; one that is there already is replaced once the new one is whole.
+    /// The file to write, readable by its owner only; one that is there already is replaced once the new one is whole.
     pub file: PathBuf,
     #[command(flatten)]
     from: ServerOptions,
     /// Only keys that match this pattern.
     #[arg(long, value_name = "PATTERN")]
     matching: Option<String>,
+    /// Exit with status 0 even if the server could not export everything: a Redis, or an earlier release of Dotted.
+    /// Each loss is still named.
+    #[arg(long)]
+    accept_losses: bool,
 }
 
 /// The flags of `dotted restore`.
@@ -46,7 +53,8 @@ pub struct RestoreOptions {
 /// Writes the keys of a server into a file.
 ///
 /// # Errors
-/// [`Error::Unreachable`], [`Error::Answer`], [`Error::File`].
+/// [`Error::Unreachable`], [`Error::Answer`], [`Error::File`]; [`Error::NotWell`], with the file written, if the server
+/// could not export everything.
 pub fn backup(options: &BackupOptions) -> Result<(), Error> {
     if options.file.is_dir() {
         return Err(Error::File(options.file.clone(), std::io::ErrorKind::IsADirectory.into()));
@@ -54,19 +62,22 @@ pub fn backup(options: &BackupOptions) -> Result<(), Error> {
     let mut from = options.from.connect()?;
     let partial = options.file.with_added_extension("partial");
     let failed = |why| Error::File(partial.clone(), why);
-    let file = File::create(&partial).map_err(failed)?;
-    if let Ok(replaced) = options.file.metadata() {
-        file.set_permissions(replaced.permissions()).map_err(failed)?;
-    }
-    let mut to = ToFile { out: BufWriter::new(file), path: partial.clone(), sum: crc32fast::Hasher::new(), version: 1 };
-    let outcome = copy(&mut from, options.matching.as_deref(), &mut to)?;
+    let file = files::create_private(&partial).map_err(failed)?;
+    let to = ToFile { out: BufWriter::new(file), path: partial.clone(), sum: crc32fast::Hasher::new(), version: 1 };
+    // Half a backup is of no use, and may be what has filled the disk.
+    let mut outcome = write_all(&mut from, options, to).inspect_err(|_| drop(std::fs::remove_file(&partial)))?;
+    files::rename_durably(&partial, &options.file).map_err(|why| Error::File(options.file.clone(), why))?;
+    outcome.tell("saved");
+    note_other_sources(&mut from, &options.from.node, false, &mut outcome.losses);
+    outcome.losses.report(options.accept_losses)
+}
+
+fn write_all(from: &mut Client, options: &BackupOptions, mut to: ToFile) -> Result<Outcome, Error> {
+    let outcome = copy(from, options.matching.as_deref(), &mut to)?;
     let mark = format!("{MARK} {} {} {:08x}", to.version, outcome.copied, to.sum.clone().finalize());
     to.put(words([&b"ECHO"[..], mark.as_bytes()]))?;
-    let file = to.out.into_inner().map_err(|why| failed(why.into_error()))?;
-    file.sync_all().map_err(failed)?;
-    std::fs::rename(&partial, &options.file).map_err(|why| Error::File(options.file.clone(), why))?;
-    outcome.tell("saved");
-    Ok(())
+    let synced = to.out.flush().and_then(|()| to.out.get_ref().sync_all());
+    synced.map(|()| outcome).map_err(|why| Error::File(to.path, why))
 }
 
 /// Sends what a backup says to a server, once the whole of it has been looked at.
@@ -96,7 +107,7 @@ pub fn restore(options: &RestoreOptions) -> Result<(), Error> {
         to.put(command)
     })?;
     bar.finish_and_clear();
-    to.finish(Outcome { copied: keys, ..Outcome::default() }, "restored")
+    to.finish(&mut Outcome { copied: keys, ..Outcome::default() }, "restored")
 }
 
 /// Visits the commands of a backup; how many keys it has.
@@ -117,7 +128,7 @@ fn read_backup(path: &Path, visit: &mut dyn FnMut(Words) -> Result<(), Error>) -
             if is_mark {
                 let said = String::from_utf8_lossy(&command[1]).into_owned();
                 let mut rest = said.strip_prefix(MARK).unwrap_or_default().split_whitespace();
-                let version = rest.next().filter(|version| ["1", "2", "3"].contains(version));
+                let version = rest.next().filter(|version| ["1", "2", "3", "4"].contains(version));
                 let version = version.ok_or_else(|| not_one("its last command is of another version"))?;
                 let keys = rest.next().and_then(|keys| keys.parse().ok()).unwrap_or(0);
                 if said != format!("{MARK} {version} {keys} {:08x}", sum.finalize()) {
@@ -152,14 +163,16 @@ impl Sink for ToFile {
     }
 
     fn decide(&mut self, command: Words) -> Result<(), Error> {
-        self.version = 3;
+        self.version = self.version.max(3);
         self.put(command)
     }
 
     fn put(&mut self, command: Words) -> Result<(), Error> {
-        if command[0] == b"XGROUP" {
-            self.version = 2;
-        }
+        self.version = self.version.max(match command[0].as_slice() {
+            b"DOT.IMPORT" => 4,
+            b"XGROUP" => 2,
+            _ => 1,
+        });
         let mut encoded = Vec::new();
         encode(&command, &mut encoded);
         self.sum.update(&encoded);

@@ -13,6 +13,7 @@ use rustls::pki_types::ServerName;
 use rustls::{ClientConfig, ClientConnection, StreamOwned};
 
 use crate::error::Error;
+use crate::place::with_host;
 use crate::tools::tls::Trust;
 
 /// How long a server may take for one answer.
@@ -39,7 +40,7 @@ pub(super) fn encode(command: &Words, out: &mut Vec<u8>) {
     }
 }
 
-/// `HOST:PORT`, or `redis://[[user]:password@]host[:port][/database]`; `rediss://` by TLS.
+/// `HOST:PORT`, a port on this machine, or `redis://[[user]:password@]host[:port][/database]`; `rediss://` by TLS.
 ///
 /// ```
 /// use server::tools::Address;
@@ -80,6 +81,7 @@ impl FromStr for Address {
             Some((user, password)) => (Some(decoded(user)).filter(|user| !user.is_empty()), Some(decoded(password))),
             None => (None, None),
         };
+        let place = &*with_host(place);
         let (host, port) = match place.rsplit_once(':').filter(|_| !place.ends_with(']')) {
             Some((host, port)) => (host, port.parse().map_err(|_| format!("{port} is no port"))?),
             None => (place, 6379),
@@ -155,7 +157,7 @@ pub(super) fn is_of_this_machine(address: &Address) -> bool {
 /// Which server is spoken to.
 #[derive(Args, Clone, Debug)]
 pub struct ServerOptions {
-    /// Any node of the cluster, by its address for clients; rediss://HOST:PORT by TLS.
+    /// Any node of the cluster, by its client address, or by its port if it runs on this machine; rediss://HOST:PORT by TLS.
     #[arg(
         long,
         default_value = "127.0.0.1:6379",
@@ -328,6 +330,30 @@ impl Client {
         answers.pop().ok_or_else(|| self.refused(&command[0], "nothing"))
     }
 
+    /// The answers to reads; nil where a key was removed, or changed its type, after it was listed.
+    pub(super) fn ask_unless_gone(&mut self, commands: &[Words]) -> Result<Vec<OwnedFrame>, Error> {
+        const GONE: [&str; 3] = ["WRONGTYPE ", "NOGROUP ", "ERR no such key"];
+        let answers = self.ask_each(commands)?.into_iter().zip(commands).map(|(answer, command)| match answer {
+            OwnedFrame::Error(why) if GONE.iter().any(|gone| why.starts_with(gone)) => Ok(OwnedFrame::Null),
+            OwnedFrame::Error(why) => Err(self.refused(&command[0], &why)),
+            answer => Ok(answer),
+        });
+        answers.collect()
+    }
+
+    /// The answer to one read, as [`Client::ask_unless_gone`] gives it.
+    pub(super) fn call_unless_gone(&mut self, command: &Words) -> Result<OwnedFrame, Error> {
+        Ok(self.ask_unless_gone(std::slice::from_ref(command))?.pop().unwrap_or(OwnedFrame::Null))
+    }
+
+    /// The server's error for a command that is sent only to see whether it is supported.
+    pub(super) fn refusal_of(&mut self, command: Words) -> Result<Option<String>, Error> {
+        Ok(self
+            .ask_each(&[command])?
+            .pop()
+            .and_then(|it| if let OwnedFrame::Error(why) = it { Some(why) } else { None }))
+    }
+
     /// The same of one that may be carried out twice: it is asked again if it may be answered later.
     pub(super) fn call_again(&mut self, command: &Words) -> Result<OwnedFrame, Error> {
         let was_patient = std::mem::replace(&mut self.is_patient, true);
@@ -415,6 +441,7 @@ mod tests {
     fn addresses_are_taken_as_clients_write_them() {
         let plain: Address = "10.0.0.1:7001".parse().unwrap();
         assert_eq!((plain.to_string().as_str(), &plain.password), ("10.0.0.1:7001", &None));
+        assert_eq!("7001".parse::<Address>().unwrap().to_string(), "127.0.0.1:7001");
         let full: Address = "redis://me:p%40ss@host:6380/0".parse().unwrap();
         assert_eq!((full.to_string().as_str(), full.user.as_deref()), ("host:6380", Some("me")));
         assert_eq!(full.password.as_deref(), Some("p@ss"));

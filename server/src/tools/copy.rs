@@ -1,13 +1,16 @@
 //! Keys of a running server as commands that make them, for [another server](super::import) or [a file](super::backup).
 //!
-//! Siblings of strings are kept; of fields and entries, the shown one. The server goes on meanwhile: what changes while
-//! it is read may be taken or not, and keys are not of one moment.
+//! The server keeps serving meanwhile, so a copy is not a snapshot: a write made during it may be included or not.
 
+mod cells;
+mod groups;
+mod losses;
 mod server;
 mod source;
 
 use std::io::Write as _;
 
+pub(super) use losses::Losses;
 pub(super) use server::{Present, ToServer};
 use source::Source;
 
@@ -44,26 +47,14 @@ pub(super) fn key_of(command: &Words) -> &[u8] {
 pub(super) struct Outcome {
     pub(super) copied: u64,
     pub(super) there_already: u64,
-    /// Of types that no command makes here.
-    pub(super) left: u64,
-    /// The first of those.
-    pub(super) first_left: Option<String>,
+    pub(super) losses: Losses,
 }
 
 impl Outcome {
-    /// A key cannot be copied.
-    fn leave(&mut self, key: &[u8]) {
-        self.left += 1;
-        self.first_left.get_or_insert_with(|| shown(key));
-    }
-
     pub(super) fn tell(&self, what: &str) {
         let mut said = format!("{} keys {what}", self.copied);
         if self.there_already > 0 {
             said += &format!("; {} were there already and were left (--replace)", self.there_already);
-        }
-        if let Some(first) = &self.first_left {
-            said += &format!("; {} have types that cannot be copied (the first: {first})", self.left);
         }
         // Nobody may be reading.
         let _ = writeln!(std::io::stdout(), "{said}");
@@ -80,6 +71,11 @@ pub(super) trait Sink {
     /// A command that makes no key: a library of functions, or the settings of a bucket.
     fn decide(&mut self, command: Words) -> Result<(), Error>;
 
+    /// Does it keep this key for its own use? Then the source's key of that name is not copied.
+    fn reserves(&self, _key: &[u8]) -> bool {
+        false
+    }
+
     /// A key begins, or ends, that comes in several commands.
     fn note_parts(&mut self, _key: &[u8], _begins: bool) -> Result<(), Error> {
         Ok(())
@@ -89,16 +85,15 @@ pub(super) trait Sink {
 pub(super) fn copy(from: &mut Client, matching: Option<&str>, to: &mut dyn Sink) -> Result<Outcome, Error> {
     let keys = number(&from.call(&words([&b"DBSIZE"[..]]))?);
     let bar = bar(keys.unsigned_abs(), KEYS_DONE);
-    let mut source = Source::new(from)?;
     let (mut outcome, mut cursor) = (Outcome::default(), b"0".to_vec());
+    let mut source = Source::new(from, matching, &mut outcome.losses)?;
     loop {
-        let mut scan = words([&b"SCAN"[..], &cursor, b"COUNT", b"1000"]);
+        let mut scan = words([source.listing(), &cursor, b"COUNT", b"1000"]);
         scan.extend(matching.iter().flat_map(|pattern| [b"MATCH".to_vec(), pattern.as_bytes().to_vec()]));
         let page = source.from.call(&scan)?;
         let [next, found] = items(&page) else { break };
         cursor = bytes(next).to_vec();
-        // What another import has noted is its own business.
-        let keys: Vec<&[u8]> = items(found).iter().map(bytes).filter(|key| *key != UNFINISHED).collect();
+        let keys: Vec<&[u8]> = items(found).iter().map(bytes).filter(|key| !to.reserves(key)).collect();
         for keys in keys.chunks(PAGE_KEYS) {
             source.copy(keys, to, &mut outcome)?;
             bar.inc(keys.len() as u64);
@@ -109,7 +104,7 @@ pub(super) fn copy(from: &mut Client, matching: Option<&str>, to: &mut dyn Sink)
     }
     bar.finish_and_clear();
     if matching.is_none() {
-        source.decisions()?.into_iter().try_for_each(|command| to.decide(command))?;
+        source.decisions(&mut outcome.losses)?.into_iter().try_for_each(|command| to.decide(command))?;
     }
     Ok(outcome)
 }

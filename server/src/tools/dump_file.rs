@@ -83,7 +83,7 @@ pub(super) fn load(path: &Path, database: u32) -> Result<Loaded, Error> {
         if loaded.reader.try_wait().map_err(failed)?.is_some() {
             let log = std::fs::read_to_string(loaded.folder.path().join("log")).unwrap_or_default();
             let last: Vec<&str> = log.lines().skip(log.lines().count().saturating_sub(LOG_LINES)).collect();
-            return Err(refused(format!("redis-server does not read it:\n{}", last.join("\n"))));
+            return Err(refused(format!("redis-server does not read it: {}", last.join(" / "))));
         }
         std::thread::sleep(ASK_TIME);
     }

@@ -8,7 +8,7 @@ use redis_protocol::resp2::types::OwnedFrame;
 
 use crate::error::Error;
 use crate::tools::client::{Address, Client, ServerOptions, text, words};
-use crate::tools::copy::{Present, ToServer, copy};
+use crate::tools::copy::{Losses, Present, ToServer, copy};
 use crate::tools::dump_file;
 use crate::tools::tls::Trust;
 
@@ -41,6 +41,10 @@ pub struct ImportOptions {
     /// Replace keys that are there already, in place of leaving them.
     #[arg(long)]
     replace: bool,
+    /// Exit with status 0 even if something was left behind or changed, such as other databases or TTLs of hash fields.
+    /// Each loss is still named.
+    #[arg(long)]
+    accept_losses: bool,
 }
 
 /// Where keys are imported from.
@@ -67,7 +71,8 @@ impl FromStr for Origin {
 /// Copies keys of a server, or of its files, to another.
 ///
 /// # Errors
-/// [`Error::Unreachable`], [`Error::Answer`], [`Error::File`], [`Error::Setting`]; [`Error::NotAllTaken`] once all others are copied.
+/// [`Error::Unreachable`], [`Error::Answer`], [`Error::File`], [`Error::Setting`]; [`Error::NotAllTaken`] once all others are copied;
+/// [`Error::NotWell`] then if something was left behind or changed.
 pub fn import(options: &ImportOptions) -> Result<(), Error> {
     match &options.from {
         Origin::Server(address) if options.database == 0 => import_from(address, options),
@@ -100,16 +105,26 @@ fn import_from(address: &Address, options: &ImportOptions) -> Result<(), Error> 
         return Err(Error::Setting(address.to_string(), why));
     }
     let mut to = ToServer::new(client, if options.replace { Present::Replaced } else { Present::Left });
-    let outcome = copy(&mut from, options.matching.as_deref(), &mut to)?;
-    say_what_else_there_is(&mut from, address, &options.from);
-    let others = other_masters(&mut from, origin.is_some());
-    if !others.is_empty() {
-        let others = others.join(", ");
-        eprintln!(
-            "dotted: {address} is one master of a Redis Cluster, and others have keys as well: import them from {others}"
-        );
+    let mut outcome = copy(&mut from, options.matching.as_deref(), &mut to)?;
+    note_other_sources(&mut from, address, matches!(options.from, Origin::Files(_)), &mut outcome.losses);
+    let taken = to.finish(&mut outcome, "imported");
+    taken.and(outcome.losses.report(options.accept_losses))
+}
+
+/// Records the databases and the cluster nodes whose keys a copy from this address does not reach.
+pub(super) fn note_other_sources(from: &mut Client, address: &Address, is_file: bool, losses: &mut Losses) {
+    // A user who may not ask is not expected to copy more.
+    let keyspace = from.call(&words([&b"INFO"[..], b"keyspace"])).map(|it| text(&it)).unwrap_or_default();
+    let databases = keyspace.lines().filter_map(|line| line.strip_prefix("db")?.split_once(':'));
+    for (number, _) in databases.filter(|(number, _)| number.parse() != Ok(address.database)) {
+        let how = if is_file { format!("--database {number}") } else { format!("{address}/{number}") };
+        losses
+            .add("other databases have keys as well, which were not copied", format!("database {number} (use {how})"));
     }
-    to.finish(outcome, "imported")
+    let is_dotted = cluster_of(from).is_some();
+    for master in other_masters(from, is_dotted) {
+        losses.add("other masters of this Redis Cluster have keys as well, which were not copied", master);
+    }
 }
 
 /// The cluster of Dotted that a server is of, if it is of one, and says so to this user.
@@ -141,19 +156,4 @@ fn other_masters(from: &mut Client, is_dotted: bool) -> Vec<String> {
             .then(|| words[1].split('@').next().map(str::to_owned))?
     });
     masters.collect()
-}
-
-/// Here there is one database, and a Redis may have several.
-fn say_what_else_there_is(from: &mut Client, address: &Address, origin: &Origin) {
-    // Whoever may not ask for it has what he has asked for.
-    let Ok(keyspace) = from.call(&words([&b"INFO"[..], b"keyspace"])) else { return };
-    let keyspace = text(&keyspace);
-    let databases = keyspace.lines().filter_map(|line| line.strip_prefix("db")?.split_once(':'));
-    for (number, _) in databases.filter(|(number, _)| number.parse() != Ok(address.database)) {
-        let (place, how) = match origin {
-            Origin::Server(_) => (address.to_string(), format!("/{number} behind its address")),
-            Origin::Files(path) => (path.display().to_string(), format!("--database {number}")),
-        };
-        eprintln!("dotted: database {number} of {place} has keys as well: import them with {how}");
-    }
 }

@@ -61,7 +61,7 @@ impl Core {
         let receipt = Receipt::read_by(self.me.node);
         Some(match found {
             Ok(found) => Answer::Found(Found { receipt, ..found }.at(now.wall_ms)),
-            Err(error) => Answer::Failed(Failure::Store(error)),
+            Err(failure) => Answer::Failed(failure),
         })
     }
 
@@ -128,7 +128,8 @@ impl Core {
         };
         let ticket = self.ticket();
         let kept = reading.view.as_ref().map_or(&reading.found.cells, |view| &view.state.cells);
-        let weight = Some(self.scales.weigh(kept.iter().map(|(_, cell)| cell.payload_bytes()).sum()));
+        let kept_bytes: usize = kept.iter().map(|(id, cell)| id.name.len() + cell.payload_bytes()).sum();
+        let weight = Some(self.scales.weigh(kept_bytes + reading.found.said.0.len()));
         self.pending.insert(ticket, Pending { weight, ..task.pending(step, Awaited::Read(Box::new(reading))) });
         self.ask_enough(step, task, ticket);
         if counts {

@@ -4,7 +4,12 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
+use crate::core::Action;
+use crate::message::Message;
 use crate::operation::Answer;
+
+/// Smaller answers are not weighed while they wait: the number of requests in flight bounds them.
+const WEIGHED_FROM_BYTES: usize = 4 * 1024;
 
 /// What the reads hold together that wait for other nodes: those of one core, or of all that share these scales.
 #[derive(Clone, Debug, Default)]
@@ -21,13 +26,21 @@ impl Scales {
     /// Counts the values of an answer, as long as it is on its way to whoever has asked.
     #[must_use]
     pub fn weigh_answer(&self, answer: &Answer) -> Weight {
-        self.weigh(match answer {
-            Answer::Found(found) => {
-                found.cells.iter().map(|(_, cell)| cell.payload_bytes()).sum::<usize>() + found.said.0.len()
+        self.weigh(answer.size_bytes())
+    }
+
+    /// Counts the answer that an action carries, while the action waits for a flush.
+    pub(in crate::core) fn weigh_action(&self, action: &Action) -> Option<Weight> {
+        match action {
+            Action::Answer(_, answer) | Action::Send(_, Message::Forwarded(_, _, answer)) => {
+                self.weigh_if_large(answer.size_bytes())
             }
-            Answer::Written(written) => written.said.0.len(),
-            _ => 0,
-        })
+            _ => None,
+        }
+    }
+
+    pub(super) fn weigh_if_large(&self, bytes: usize) -> Option<Weight> {
+        (bytes >= WEIGHED_FROM_BYTES).then(|| self.weigh(bytes))
     }
 
     pub(super) fn weigh(&self, bytes: usize) -> Weight {

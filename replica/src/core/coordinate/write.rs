@@ -110,7 +110,8 @@ impl Core {
         let copies = std::iter::repeat_n(changes, others.len());
         let deltas = copies.map(|changes| Message::Delta(ticket, partition, asked, changes));
         step.out.extend(others.into_iter().zip(deltas).map(|(node, delta)| Action::Send(node, delta)));
-        self.pending.insert(ticket, task.pending(step, Awaited::Write(Box::new(written))));
+        let weight = self.scales.weigh_if_large(written.said.0.len());
+        self.pending.insert(ticket, Pending { weight, ..task.pending(step, Awaited::Write(Box::new(written))) });
         self.say_held(step, self.me.node, ticket, partition, asked);
         Ok(())
     }

@@ -4,27 +4,24 @@ use std::cell::RefCell;
 use std::fmt;
 use std::rc::Rc;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use mlua::{HookTriggers, Lua, LuaOptions, StdLib, Table, Value, Variadic, VmState};
+use mlua::{Lua, LuaOptions, StdLib, Table, Value, Variadic};
 use replica::{ByteString, Failure, Keys};
 
 use super::libraries;
+use super::limits::{self, MEMORY_BYTES, Stop};
 use super::patterns::{self, Capture, Stopped};
 use super::values::{Budget, from_lua, to_lua};
 use crate::acl::User;
 use crate::command::permits::check_in_script;
 use crate::command::server::{REDIS_VERSION, REDIS_VERSION_NUMBER};
-use crate::command::{Arguments, NO_KEYS, carry_out, find, monitor};
+use crate::command::{Arguments, NO_KEYS, carry_out, check_value, find, monitor};
 use crate::functions::Function;
 use crate::node::Node;
 use crate::resp::{DoubleText, Protocol, Reply};
 use crate::scripts::sha1_hex;
 
-/// What a script may allocate.
-const MEMORY_BYTES: usize = 64 * 1024 * 1024;
-/// After so many steps of a script the clock is looked at. One that makes a long text takes as long as thousands of others.
-const STEPS: u32 = 1_000;
 /// How many results a function of the server gives: each crosses between Lua and the server in a slot of its own.
 pub(super) const UNPACKED: i64 = 4_096;
 /// How many Lua's own `unpack` has room for, here as in Redis.
@@ -95,7 +92,8 @@ pub(crate) enum Reach {
 /// Carries a script out on this thread, with the keys that are here, if it has to do with any.
 ///
 /// # Errors
-/// The [`Failure`] of a command that was refused, or of the store; nothing of the script's may stay then.
+/// The script was stopped at a limit, or the store failed: the caller must roll the whole call back. An error that the
+/// script raises is a reply, and its earlier writes stay, as in Redis.
 pub(crate) fn carry_out_script(
     script: &Script<'_>,
     words: (&[&[u8]], &[&[u8]]),
@@ -107,11 +105,15 @@ pub(crate) fn carry_out_script(
         Ok(lua) => lua,
         Err(why) => return Ok(Reply::error(format!("ERR no interpreter: {why}"))),
     };
-    let mut store_failed = None;
-    lua.set_app_data(Time { began: Instant::now(), limit: script.limit });
-    let said = run(&lua, script, words, keys, node, &mut store_failed);
-    if let Some(failure) = store_failed {
+    let mut failed = None;
+    let said = run(&lua, script, words, keys, node, &mut failed);
+    if let Some(failure) = failed {
         return Err(failure);
+    }
+    let is_out_of_memory = said.as_ref().is_err_and(is_memory_error);
+    if let Some(why) = limits::stopped(&lua).or(is_out_of_memory.then_some(Stop::Memory)) {
+        let why = format!("{}; it was stopped, and nothing was changed;", plain(&limits::stop(&lua, why)));
+        return Err(Failure::Application(error_text(&mlua::Error::runtime(why), script).into()));
     }
     match said {
         // One that has failed may be full, or worse: the next script gets another.
@@ -144,32 +146,18 @@ const FORBIDDEN: &[&str] = &[
     "gcinfo",
 ];
 
-/// When a script began, and how long it may take.
-struct Time {
-    began: Instant,
-    limit: Duration,
-}
-
-pub(super) fn check_time(lua: &Lua) -> mlua::Result<()> {
-    match lua.app_data_ref::<Time>() {
-        Some(time) if time.began.elapsed() > time.limit => Err(mlua::Error::runtime(format!(
-            "the script took longer than {} ms (CONFIG SET lua-time-limit; a map has 100 ms for each key)",
-            time.limit.as_millis()
-        ))),
-        _ => Ok(()),
-    }
-}
-
 /// With what does no harm: no files, no processes, no loading of other code.
 fn interpreter() -> mlua::Result<Lua> {
     let lua = Lua::new_with(StdLib::TABLE | StdLib::STRING | StdLib::MATH, LuaOptions::new().catch_rust_panics(false))?;
     lua.set_memory_limit(MEMORY_BYTES)?;
     let globals = lua.globals();
-    let check = lua.create_function(|lua, ()| check_time(lua))?;
+    let check = lua.create_function(|lua, ()| limits::check(lua))?;
     let seek = lua.create_function(seek)?;
     let expand = lua.create_function(|lua, (by, captures): (mlua::String, Variadic<mlua::String>)| {
         let captures: Vec<_> = captures.iter().map(mlua::String::as_bytes).collect();
-        let expanded = patterns::expand(&by.as_bytes(), &captures.iter().map(|it| &**it).collect::<Vec<_>>());
+        let captures: Vec<&[u8]> = captures.iter().map(|it| &**it).collect();
+        let expanded = patterns::expand(&by.as_bytes(), &captures, MEMORY_BYTES);
+        limits::check_size(lua, expanded.as_ref().map_or(0, Vec::len))?;
         lua.create_string(expanded.map_err(mlua::Error::runtime)?)
     })?;
     let flatten = lua.create_function(|_, (list, from, to): (Table, Option<f64>, Option<f64>)| {
@@ -182,16 +170,17 @@ fn interpreter() -> mlua::Result<Lua> {
     // The interpreter's own goes byte by byte.
     let rep = lua.create_function(|lua, (text, count): (mlua::String, f64)| {
         let (text, count) = (text.as_bytes(), count.max(0.0));
-        if count > MEMORY_BYTES as f64 || count * text.len() as f64 > MEMORY_BYTES as f64 {
-            return Err(mlua::Error::runtime(format!("not enough memory: a script may take {MEMORY_BYTES} bytes")));
-        }
-        lua.create_string(text.repeat(count as usize))
+        limits::check_size(lua, (count as usize).saturating_mul(text.len()))?;
+        let repeated = lua.create_string(text.repeat(count as usize))?;
+        limits::check(lua).map(|()| repeated)
     })?;
-    let text_of = lua.create_function(|_, why: Value| match why {
+    let out_of_memory = lua.create_function(|lua, ()| Err::<(), _>(limits::stop(lua, Stop::Memory)))?;
+    let text_of = lua.create_function(|lua, why: Value| match why {
+        Value::Error(why) if is_memory_error(&why) => Err(limits::stop(lua, Stop::Memory)),
         Value::Error(why) => Ok(plain(&why)),
         _ => Ok("an error that is no text".to_owned()),
     })?;
-    let given = (check, seek, expand, flatten, rep, text_of, ARGUMENTS);
+    let given = (check, seek, expand, flatten, rep, text_of, out_of_memory, ARGUMENTS);
     let (call, run, few, listed): (mlua::Function, mlua::Function, mlua::Function, mlua::Function) =
         lua.load(PRELUDE).set_name("=(server)").call(given)?;
     libraries::add(&lua, &few)?;
@@ -225,13 +214,13 @@ fn seek(
         let at = memchr::memmem::find(&text[from..], pattern);
         Ok(at.map(|at| (from + at..from + at + pattern.len(), Vec::new())))
     } else {
-        patterns::search(text, pattern, from, has_anchors, &|| check_time(lua).is_err())
+        patterns::search(text, pattern, from, has_anchors, &|| limits::check(lua).is_err())
     };
     let (range, captures) = match found {
         Ok(Some(found)) => found,
         Ok(None) => return Ok(Variadic::from_iter([Value::Nil])),
         Err(Stopped::Pattern(why)) => return Err(mlua::Error::runtime(why)),
-        Err(Stopped::Time) => return check_time(lua).map(|()| Variadic::new()),
+        Err(Stopped::Time) => return limits::check(lua).map(|()| Variadic::new()),
     };
     let number = |number: usize| Ok(Value::Number(number as f64));
     let captures = captures.into_iter().map(|capture| match capture {
@@ -243,25 +232,24 @@ fn seek(
 
 fn run(
     lua: &Lua,
-    Script { source, asker, reach, function, .. }: &Script<'_>,
+    Script { source, asker, reach, function, limit }: &Script<'_>,
     (named, others): (&[&[u8]], &[&[u8]]),
     keys: Option<&mut Keys<'_, '_>>,
     node: &Arc<Node>,
-    store_failed: &mut Option<Failure>,
+    failed: &mut Option<Failure>,
 ) -> mlua::Result<Reply> {
-    lua.set_hook(HookTriggers::new().every_nth_instruction(STEPS), |lua, _| {
-        check_time(lua).map(|()| VmState::Continue)
-    })?;
+    limits::begin(lua, *limit)?;
     let environment = environment(lua, named, others)?;
+    limits::check(lua)?;
     let redis: Table = environment.raw_get("redis")?;
     let script = match function {
         Some(name) => bound(lua, source, &environment, name)?,
         None => compile(lua, source, "@user_script")?,
     };
     script.set_environment(environment)?;
-    let (keys, failed) = (RefCell::new(keys), RefCell::new(store_failed));
+    let (keys, failed) = (RefCell::new(keys), RefCell::new(failed));
     let carry_out_one = |(list, count): (Table, usize)| -> mlua::Result<Reply> {
-        let list = arguments(&list, count)?;
+        let list = arguments(lua, &list, count)?;
         if list.is_empty() {
             return Err(mlua::Error::runtime("Please specify at least one argument for this redis lib call"));
         }
@@ -281,6 +269,9 @@ fn run(
         if *reach == Reach::Reading && command.changes_something() {
             return Ok(Reply::error("ERR Write commands are not allowed from read-only scripts."));
         }
+        if let Some(refused) = arguments.skip(1).find_map(|argument| check_value(node, argument).err()) {
+            return Ok(refused);
+        }
         monitor::show_scripts(&arguments, node);
         if let Some(Err(refused)) = asker.map(|asker| check_in_script(&arguments, asker, node)) {
             return Ok(refused);
@@ -289,20 +280,21 @@ fn run(
         let Some(keys) = keys.as_deref_mut() else {
             return Err(mlua::Error::runtime("there are no keys here: this script only makes one value of two"));
         };
-        carry_out(&arguments, keys, node).map_err(|failure| {
+        // The reply moves into the interpreter, whose own limit counts it from then on.
+        let held_bytes = keys.charged_bytes();
+        let reply = carry_out(&arguments, keys, node);
+        let reply = reply.and_then(|reply| Ok(keys.set_charged_bytes(held_bytes).map(|()| reply)?));
+        reply.map_err(|failure| {
             failed.borrow_mut().replace(failure);
-            mlua::Error::runtime("the store failed")
+            limits::stop(lua, Stop::Call)
         })
     };
-    let store_has_failed = || failed.borrow().is_some();
-    let said = lua.scope(|scope| {
+    lua.scope(|scope| {
         let tell = scope.create_function(|lua, list: (Table, usize)| {
-            check_time(lua)?;
-            let reply = carry_out_one(list).or_else(|why| match store_has_failed() {
-                true => Err(why),
-                false => Ok(Reply::error(format!("ERR {}", message(&why)))),
-            })?;
-            to_lua(lua, &reply)
+            limits::check(lua)?;
+            let reply = carry_out_one(list).unwrap_or_else(|why| Reply::error(format!("ERR {}", message(&why))));
+            let reply = to_lua(lua, &reply)?;
+            limits::check(lua).map(|()| reply)
         })?;
         let call: mlua::Function = lua.named_registry_value("call")?;
         let listed: mlua::Function = lua.named_registry_value("listed")?;
@@ -314,9 +306,7 @@ fn run(
             (_, Some(why)) => Err(mlua::Error::external(Raised(why.to_string_lossy()))),
             (value, None) => from_lua(lua, &value, &mut Budget::default()),
         }
-    });
-    lua.remove_hook();
-    said
+    })
 }
 
 /// A function of a library, as a script without arguments.
@@ -420,10 +410,7 @@ pub(super) fn is_plain_name(name: &str) -> bool {
 /// What is wrong with it.
 pub(super) fn functions_of(source: &[u8], limit: Duration) -> Result<Vec<Function>, Reply> {
     let registered = interpreter().and_then(|lua| {
-        lua.set_app_data(Time { began: Instant::now(), limit });
-        lua.set_hook(HookTriggers::new().every_nth_instruction(STEPS), |lua, _| {
-            check_time(lua).map(|()| VmState::Continue)
-        })?;
+        limits::begin(&lua, limit)?;
         register(&lua, source, &environment(&lua, &[], &[])?)
     });
     match registered {
@@ -537,6 +524,14 @@ fn environment(lua: &Lua, named: &[&[u8]], others: &[&[u8]]) -> mlua::Result<Tab
     Ok(environment)
 }
 
+/// Did the interpreter fail to allocate?
+fn is_memory_error(why: &mlua::Error) -> bool {
+    match why {
+        mlua::Error::CallbackError { cause, .. } => is_memory_error(cause),
+        other => matches!(other, mlua::Error::MemoryError(_)),
+    }
+}
+
 fn message(why: &mlua::Error) -> String {
     match why {
         mlua::Error::RuntimeError(text) => text.lines().next().unwrap_or_default().to_owned(),
@@ -578,19 +573,13 @@ fn error_text(why: &mlua::Error, Script { source, function, .. }: &Script<'_>) -
     format!("{text} script: {name}, on @user_{kind}:{line}.")
 }
 
-/// An argument of a command.
-/// What a script gives a command. It may name one long text thousands of times.
-fn arguments(list: &Table, count: usize) -> mlua::Result<Vec<ByteString>> {
+/// The arguments that a script gives a command. It may name one long text thousands of times.
+fn arguments(lua: &Lua, list: &Table, count: usize) -> mlua::Result<Vec<ByteString>> {
     let mut bytes = 0;
     let each = (1..=count).map(|at| {
         let one = argument(&list.raw_get(at)?)?;
         bytes += one.0.len();
-        if bytes > MEMORY_BYTES {
-            return Err(mlua::Error::runtime(format!(
-                "the arguments of a command have up to {MEMORY_BYTES} bytes here"
-            )));
-        }
-        Ok(one)
+        limits::check_size(lua, bytes).map(|()| one)
     });
     each.collect()
 }

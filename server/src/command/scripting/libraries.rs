@@ -6,8 +6,8 @@ use rmp::decode::{self, RmpRead as _};
 use rmp::encode;
 
 use super::interpreter::UNPACKED;
-use super::structs;
 use super::values::Budget;
+use super::{json, structs};
 
 /// How deep a table may nest that `cmsgpack` packs; what is deeper is nil, as in Redis.
 const PACKED_DEPTH: usize = 16;
@@ -15,31 +15,10 @@ const PACKED_DEPTH: usize = 16;
 /// Adds them to the globals. `few` makes a function of one that takes no more than a few thousand arguments.
 pub(super) fn add(lua: &Lua, few: &Function) -> mlua::Result<()> {
     let globals = lua.globals();
-    globals.set("cjson", json(lua)?)?;
+    globals.set("cjson", json::library(lua)?)?;
     globals.set("cmsgpack", message_pack(lua, few)?)?;
     globals.set("struct", structs::library(lua, few)?)?;
     globals.set("bit", bits(lua, few)?)
-}
-
-fn json(lua: &Lua) -> mlua::Result<Table> {
-    let json = lua.create_table()?;
-    json.set(
-        "encode",
-        lua.create_function(|lua, value: Value| {
-            let mut out = Vec::new();
-            to_json(lua, &value, &mut out, &mut Budget::default())?;
-            lua.create_string(out)
-        })?,
-    )?;
-    json.set("null", Value::NULL)?;
-    json.set(
-        "decode",
-        lua.create_function(|lua, text: mlua::String| {
-            let value = serde_json::from_slice(&text.as_bytes()).map_err(mlua::Error::external)?;
-            from_json(lua, &value)
-        })?,
-    )?;
-    Ok(json)
 }
 
 /// `pack(value, ..)` gives one text, `unpack(text)` all values in it.
@@ -218,128 +197,4 @@ fn bits(lua: &Lua, few: &Function) -> mlua::Result<Table> {
     };
     bit.set("tohex", lua.create_function(to_hex)?)?;
     Ok(bit)
-}
-
-/// Up to so many places a list may have that are mostly empty.
-const SPARSE: usize = 10;
-
-/// As lua-cjson has it: a table whose keys are all whole numbers from 1 on is a list, with null where it has nothing; texts
-/// are taken as they are, UTF-8 or not.
-fn to_json(lua: &Lua, value: &Value, out: &mut Vec<u8>, budget: &mut Budget) -> mlua::Result<()> {
-    budget.take(lua, if let Value::String(text) = value { text.as_bytes().len() } else { 16 })?;
-    match value {
-        Value::Nil | Value::LightUserData(_) => out.extend(b"null"),
-        Value::Boolean(value) => out.extend(value.to_string().bytes()),
-        Value::Number(number) if !number.is_finite() => {
-            return Err(mlua::Error::runtime("Cannot serialise number: must not be NaN or Inf"));
-        }
-        Value::Integer(_) | Value::Number(_) => out.extend_from_slice(&number_text(lua, value)?.as_bytes()),
-        Value::String(text) => quote(&text.as_bytes(), out),
-        Value::Table(table) => match places(lua, table, budget)? {
-            Some(length) => {
-                out.push(b'[');
-                for at in 1..=length {
-                    if at > 1 {
-                        out.push(b',');
-                    }
-                    let item: Value = table.raw_get(at)?;
-                    budget.deeper(|budget| to_json(lua, &item, out, budget))?;
-                }
-                out.push(b']');
-            }
-            None => {
-                let mut mark = b'{';
-                for pair in table.pairs::<Value, Value>() {
-                    let (name, value) = pair?;
-                    out.push(std::mem::replace(&mut mark, b','));
-                    match &name {
-                        Value::String(name) => {
-                            budget.take(lua, name.as_bytes().len())?;
-                            quote(&name.as_bytes(), out);
-                        }
-                        Value::Integer(_) | Value::Number(_) => quote(&number_text(lua, &name)?.as_bytes(), out),
-                        _ => {
-                            let why = "Cannot serialise table: table key must be a number or string";
-                            return Err(mlua::Error::runtime(why));
-                        }
-                    }
-                    out.push(b':');
-                    budget.deeper(|budget| to_json(lua, &value, out, budget))?;
-                }
-                out.extend(if mark == b'{' { &b"{}"[..] } else { b"}" });
-            }
-        },
-        other => {
-            let why = format!("Cannot serialise {}: type not supported", other.type_name());
-            return Err(mlua::Error::runtime(why));
-        }
-    }
-    Ok(())
-}
-
-/// A number as the language itself writes it.
-fn number_text(lua: &Lua, number: &Value) -> mlua::Result<mlua::String> {
-    lua.coerce_string(number.clone())?.ok_or_else(|| mlua::Error::runtime("this is no number"))
-}
-
-/// How many places a table has, if it is a list.
-fn places(lua: &Lua, table: &Table, budget: &mut Budget) -> mlua::Result<Option<usize>> {
-    let (mut items, mut last) = (0, 0);
-    for pair in table.pairs::<Value, Value>() {
-        budget.take(lua, 0)?;
-        let place = match pair?.0 {
-            Value::Integer(place) => place as f64,
-            Value::Number(place) => place,
-            _ => return Ok(None),
-        };
-        if place < 1.0 || place.fract() != 0.0 {
-            return Ok(None);
-        }
-        (items, last) = (items + 1, last.max(place as usize));
-    }
-    if last > SPARSE && last > items * 2 {
-        return Err(mlua::Error::runtime("Cannot serialise table: excessively sparse array"));
-    }
-    Ok((last > 0).then_some(last))
-}
-
-fn quote(text: &[u8], out: &mut Vec<u8>) {
-    out.push(b'"');
-    for byte in text {
-        match byte {
-            b'"' | b'\\' | b'/' => out.extend([b'\\', *byte]),
-            8 => out.extend(b"\\b"),
-            9 => out.extend(b"\\t"),
-            10 => out.extend(b"\\n"),
-            12 => out.extend(b"\\f"),
-            13 => out.extend(b"\\r"),
-            0..32 | 127 => out.extend(format!("\\u{byte:04x}").bytes()),
-            _ => out.push(*byte),
-        }
-    }
-    out.push(b'"');
-}
-
-fn from_json(lua: &Lua, value: &serde_json::Value) -> mlua::Result<Value> {
-    use serde_json::Value as Json;
-    Ok(match value {
-        Json::Null => Value::NULL,
-        Json::Bool(value) => Value::Boolean(*value),
-        Json::Number(number) => Value::Number(number.as_f64().unwrap_or(0.0)),
-        Json::String(text) => Value::String(lua.create_string(text)?),
-        Json::Array(items) => {
-            let table = lua.create_table_with_capacity(items.len(), 0)?;
-            for (place, item) in items.iter().enumerate() {
-                table.raw_set(place + 1, from_json(lua, item)?)?;
-            }
-            Value::Table(table)
-        }
-        Json::Object(fields) => {
-            let table = lua.create_table()?;
-            for (name, value) in fields {
-                table.raw_set(lua.create_string(name)?, from_json(lua, value)?)?;
-            }
-            Value::Table(table)
-        }
-    })
 }

@@ -79,10 +79,11 @@ pub(super) fn search(
 ///
 /// # Errors
 /// It names a capture that there is not.
-pub(super) fn expand(by: &[u8], captures: &[&[u8]]) -> Result<Vec<u8>, &'static str> {
+pub(super) fn expand(by: &[u8], captures: &[&[u8]], limit_bytes: usize) -> Result<Vec<u8>, &'static str> {
     let mut expanded = Vec::with_capacity(by.len());
     let mut bytes = by.iter();
-    while let Some(byte) = bytes.next() {
+    // The caller refuses a result that is over the limit.
+    while let Some(byte) = bytes.next().filter(|_| expanded.len() <= limit_bytes) {
         match (byte, bytes.as_slice().first()) {
             (b'%', Some(named)) => {
                 bytes.next();

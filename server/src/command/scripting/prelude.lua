@@ -1,6 +1,6 @@
 -- What every script starts with. Errors of commands are tables with `err`, as in Redis 7; and whose time is over does
 -- not catch that.
-local check_time, seek, expand, flatten, rep, text_of, most = ...
+local check_time, seek, expand, flatten, rep, text_of, out_of_memory, most = ...
 local pcall_, error_, type_, unpack_, select_ = pcall, error, type, unpack, select
 local tonumber_, tostring_ = tonumber, tostring
 local depth = 0
@@ -13,6 +13,7 @@ local function pack(...) return {...}, select_('#', ...) end
 local gsub = string.gsub
 -- Errors are caught as texts, and name no line of these.
 local function plain(why)
+    if why == 'not enough memory' then out_of_memory() end
     if type_(why) == 'string' then return (gsub(why, '^%(server%):%d+: ', '')) end
     if type_(why) == 'table' and type_(why.err) == 'string' then return why.err end
     if type_(why) == 'userdata' then return text_of(why) end
@@ -92,6 +93,44 @@ function string.gsub(text, pattern, by, limit)
     joined[#joined + 1] = sub(text, from)
     return concat(joined), count
 end
+-- The clock is checked between instructions, and none run inside a function written in C. These table functions can
+-- loop there for minutes: over a negative position, or a sparse table whose length is a billion. Long loops run in Lua.
+local SHORT, LONG = 4096, 4194304
+local insert, remove, sort, foreach, foreachi = table.insert, table.remove, table.sort, table.foreach, table.foreachi
+local rawget_, rawset_, floor, ceil = rawget, rawset, math.floor, math.ceil
+-- The position as C would take it, if it is a number.
+local function position(at)
+    at = tonumber_(at)
+    if at and not (at > -2147483648 and at < 2147483648) then error_('position out of bounds', 0) end
+    return at and (at < 0 and ceil(at) or floor(at))
+end
+function table.insert(list, ...)
+    local at = select_('#', ...) == 2 and type_(list) == 'table' and position((...))
+    if not at or (at > 0 and #list - at < SHORT) then return insert(list, ...) end
+    check_time()
+    if at > 0 and #list < LONG then return insert(list, ...) end
+    for to = #list + 1, at + 1, -1 do rawset_(list, to, rawget_(list, to - 1)) end
+    rawset_(list, at, (select_(2, ...)))
+end
+function table.remove(list, ...)
+    local at = (...) ~= nil and type_(list) == 'table' and position((...))
+    if not at or at < 1 or #list - at < SHORT then return remove(list, ...) end
+    check_time()
+    local last, removed = #list, rawget_(list, at)
+    if last < LONG then return remove(list, at) end
+    for to = at, last - 1 do rawset_(list, to, rawget_(list, to + 1)) end
+    rawset_(list, last, nil)
+    return removed
+end
+-- A callback that is written in C is called through Lua, so that instructions run.
+local function through_lua(callback)
+    if type_(callback) ~= 'function' then return callback end
+    return function(one, other) return (callback(one, other)) end
+end
+local function less(one, other) return one < other end
+function table.sort(list, order) return sort(list, order == nil and less or through_lua(order)) end
+function table.foreach(list, visit) return foreach(list, through_lua(visit)) end
+function table.foreachi(list, visit) return foreachi(list, through_lua(visit)) end
 string.rep = rep
 string.dump = nil
 getmetatable('').__metatable = false

@@ -146,7 +146,8 @@ fn pack(lua: &Lua, format: &[u8], values: &[Value]) -> mlua::Result<Vec<u8>> {
     let (mut format, mut out, mut budget) = (Format::new(format), Vec::new(), Budget::default());
     let mut values = values.iter();
     while let Some((field, before)) = format.next(out.len())? {
-        budget.take(lua, field.bytes())?;
+        // A text is charged by its real length below.
+        budget.take(lua, field.bytes().min(INTEGER_BYTES))?;
         out.resize(out.len() + before, 0);
         if field == Field::Skipped {
             out.push(0);

@@ -2,12 +2,11 @@
 
 use mlua::{Lua, Value};
 
-use super::interpreter::check_time;
+use super::limits::{self, Stop};
 use crate::resp::{DoubleText, Protocol, Reply};
 
-/// How many values, and bytes of text, a script may return or encode.
+/// How many values a script may return or encode.
 const RETURNED_VALUES: usize = 1_000_000;
-const RETURNED_BYTES: usize = 64 * 1024 * 1024;
 
 /// Has the script asked for replies as RESP3 has them (`redis.setresp`)?
 fn speaks_resp3(lua: &Lua) -> bool {
@@ -108,11 +107,11 @@ impl Budget {
         if self.depth > DEPTH {
             return Err(mlua::Error::runtime(format!("what the script gives nests more than {DEPTH} deep")));
         }
-        if self.values > RETURNED_VALUES || self.bytes > RETURNED_BYTES {
-            let why = format!("what the script gives is more than {RETURNED_VALUES} values or {RETURNED_BYTES} bytes");
-            return Err(mlua::Error::runtime(why));
+        if self.values > RETURNED_VALUES {
+            return Err(limits::stop(lua, Stop::Memory));
         }
-        if self.values.is_multiple_of(1_024) { check_time(lua) } else { Ok(()) }
+        limits::check_size(lua, self.bytes)?;
+        if self.values.is_multiple_of(1_024) { limits::check(lua) } else { Ok(()) }
     }
 
     pub(super) fn deeper<T>(&mut self, work: impl FnOnce(&mut Self) -> mlua::Result<T>) -> mlua::Result<T> {
@@ -147,6 +146,7 @@ pub(super) fn from_lua(lua: &Lua, value: &Value, budget: &mut Budget) -> mlua::R
                 _ => {}
             }
             if let Value::String(digits) = table.raw_get("big_number")? {
+                budget.take(lua, digits.as_bytes().len())?;
                 return Ok(Reply::copied(&digits.as_bytes()));
             }
             if let Value::Table(map) = table.raw_get("map")? {

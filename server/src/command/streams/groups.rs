@@ -8,6 +8,7 @@ use std::sync::Arc;
 use replica::{Answer, ByteString, CellId, CellKind, Keys, Operation, Read, Request, Start};
 
 use super::{Awaited, GROUP, PAGE_ENTRIES, begin, begin_for, invalid_id, last_id, length, shown};
+use crate::budget::Budget;
 use crate::command::refusal::{Done, Refused, refusal};
 use crate::command::requests::{CELLS_TIMES_KEY_BYTES, request_with};
 use crate::command::{Arguments, Command, IN_TURN, KeyPlaces, SECOND, WRITE, check_name, here, there};
@@ -129,7 +130,7 @@ fn xgroup(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) 
             if progress.is_some() {
                 return Err(Reply::error("BUSYGROUP Consumer Group name already exists").into());
             }
-            if !node.peers.all_keep_notes() {
+            if !node.peers.all_have(replica::Capabilities::NOTES) {
                 let text =
                     "ERR a node of this cluster is of an earlier release that has no consumer groups: upgrade it first";
                 return Err(Reply::error(text).into());
@@ -339,6 +340,12 @@ fn xreadgroup(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>
     if let Some(refused) = names.map(|name| check_name(node, &name.0)).find_map(Result::err) {
         return refused.into();
     }
+    // The request for each stream repeats both names.
+    if let Err(refused) =
+        Budget::of(node).charge(wanted.streams.len() * (wanted.group.0.len() + wanted.consumer.0.len()))
+    {
+        return refused.into();
+    }
     let block_ms = wanted.block_ms;
     let member = Member { wanted, quorums: session.quorums, last: session.last_write.clone() };
     if member.wanted.streams.len() == 1 {
@@ -387,7 +394,7 @@ fn xreadgroup_there(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &A
 /// Gives a consumer the next entries.
 fn news(group: &Group<'_>, last: EntryId, wanted: &Wanted, keys: &mut Keys<'_, '_>) -> Result<Vec<Reply>, Refused> {
     let (mut ids, mut entries) = (Vec::new(), Vec::new());
-    keys.walk(group.key, CellKind::Entry, Start::After(&last.name().0), &mut |name, cell| {
+    keys.walk_charged(group.key, CellKind::Entry, Start::After(&last.name().0), &mut |name, cell| {
         if let Some(id) = EntryId::from_name(name) {
             ids.push(id);
             entries.extend(shown(id, cell));

@@ -84,7 +84,7 @@ fn full(arguments: &Arguments<'_>, keys: &Keys<'_, '_>) -> Done {
     };
     let (length, groups) = known(key, keys)?;
     let mut entries = Vec::new();
-    keys.walk(key, CellKind::Entry, Start::First, &mut |name, cell| {
+    keys.walk_charged(key, CellKind::Entry, Start::First, &mut |name, cell| {
         entries.extend(EntryId::from_name(name).into_iter().flat_map(|id| shown(id, cell)));
         if entries.len() < most { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
     })?;

@@ -126,7 +126,7 @@ impl ToServer {
     }
 
     /// Sends what waits, and says what was not taken.
-    pub(in crate::tools) fn finish(mut self, mut outcome: Outcome, what: &str) -> Result<(), Error> {
+    pub(in crate::tools) fn finish(mut self, outcome: &mut Outcome, what: &str) -> Result<(), Error> {
         self.send()?;
         outcome.copied -= self.refused.len() as u64;
         outcome.tell(what);
@@ -164,6 +164,10 @@ impl Sink for ToServer {
         }
         self.carry_out(&removals, |_| true)?;
         Ok(comes)
+    }
+
+    fn reserves(&self, key: &[u8]) -> bool {
+        key == UNFINISHED
     }
 
     fn note_parts(&mut self, key: &[u8], begins: bool) -> Result<(), Error> {
@@ -239,4 +243,5 @@ fn in_parts(mut command: Words) -> Vec<Words> {
 fn may_come_twice(command: &Words) -> bool {
     [&b"SET"[..], b"HSET", b"SADD", b"ZADD", b"PEXPIREAT", b"DEL", b"XGROUP", b"XCLAIM"]
         .contains(&command[0].as_slice())
+        || (command[0] == b"DOT.IMPORT" && command.get(2).is_some_and(|kind| kind != b"list"))
 }

@@ -1,23 +1,45 @@
-//! The server that keys are read from.
+//! The server that keys are read from. Of a Dotted node that exports [cells](super::cells) everything is copied. Other
+//! servers are read with Redis commands, and what those cannot carry is recorded as a loss.
 
 use std::collections::HashSet;
 
 use redis_protocol::resp2::types::OwnedFrame;
 
-use super::{Outcome, PART_BYTES, Sink};
+use super::{Losses, Outcome, PART_BYTES, Sink, cells, groups, shown};
+use crate::command::is_redis_sketch;
 use crate::error::Error;
 use crate::node::wall_ms;
+use crate::stream::EntryId;
 use crate::tools::client::{Client, Words, bytes, items, named, number, text, words};
 
 /// How many members, fields, elements or entries are read, and written, together.
 const PAGE_ITEMS: &[u8] = b"1000";
-/// So a server speaks of what has gone since it was listed.
-const GONE: [&str; 3] = ["WRONGTYPE ", "NOGROUP ", "ERR no such key"];
 /// How many bytes of strings are asked for together.
 const READ_BYTES: i64 = 8 * 1024 * 1024;
 
+/// The losses, as the user is told.
+const OTHER_TYPE: &str = "keys not copied, as Dotted does not have their type";
+const SKETCH: &str = "HyperLogLogs copied exactly, but PFCOUNT and PFMERGE refuse to unite them with ones started on Dotted, which use another hash";
+const FIELD_TTL: &str = "hashes copied without the TTLs of their fields";
+const EMPTY_STREAM: &str = "streams not copied, as they have neither entries nor groups";
+const STREAM_TTL: &str = "streams without entries copied without their TTL";
+const STREAM_ID: &str = "streams copied without their last id, which belonged to a deleted entry";
+const CONFLICT: &str =
+    "keys copied without their siblings or hidden types, which this release of the source cannot export";
+const UNLISTED: &str =
+    "streams that have groups but no entries not copied, if there are any, as the source cannot list them";
+const DENIED: &str = "functions or buckets not copied";
+
 pub(super) struct Source<'c> {
     pub(super) from: &'c mut Client,
+    /// Does it take `DOT.KEYS` and `DOT.EXPORT`?
+    exports_cells: bool,
+    is_dotted: bool,
+    /// Does it give expiry times exactly (`PEXPIRETIME`, Redis 7)?
+    has_expiry_times: bool,
+    /// Can fields of its hashes expire (`HPTTL`, Redis 7.4)?
+    has_field_ttls: bool,
+    /// Keys with siblings, of a Dotted node that does not export cells.
     conflicts: HashSet<Vec<u8>>,
     /// Keys that would be longer if they came twice: a scan may show a key again.
     taken: HashSet<Vec<u8>>,
@@ -33,12 +55,37 @@ struct Found<'k> {
 }
 
 impl Source<'_> {
-    pub(super) fn new(from: &mut Client) -> Result<Source<'_>, Error> {
+    pub(super) fn new<'c>(
+        from: &'c mut Client,
+        matching: Option<&str>,
+        losses: &mut Losses,
+    ) -> Result<Source<'c>, Error> {
         from.be_patient();
-        Ok(Source { conflicts: conflicts(from)?, from, taken: HashSet::new() })
+        let is_dotted = text(&from.call(&words([&b"INFO"[..], b"server"]))?).contains("dotted_version:");
+        let mut knows = |command: &[&[u8]]| {
+            let refusal = from.refusal_of(words(command.iter().copied()))?;
+            Ok::<_, Error>(refusal.is_none_or(|why| !why.starts_with("ERR unknown command")))
+        };
+        let (has_expiry_times, has_field_ttls) = (knows(&[b"PEXPIRETIME"])?, knows(&[b"HPTTL"])?);
+        let refusal = if is_dotted { from.refusal_of(words([&b"DOT.KEYS"[..], b"0", b"COUNT", b"1"]))? } else { None };
+        let mut conflicts = HashSet::new();
+        if let Some(why) = &refusal {
+            losses.add(UNLISTED, why.clone());
+            conflicts = keys_in_conflict(from, matching)?;
+        }
+        let (exports_cells, taken) = (is_dotted && refusal.is_none(), HashSet::new());
+        Ok(Source { from, exports_cells, is_dotted, has_expiry_times, has_field_ttls, conflicts, taken })
+    }
+
+    /// The command that lists its keys.
+    pub(super) fn listing(&self) -> &'static [u8] {
+        if self.exports_cells { b"DOT.KEYS" } else { b"SCAN" }
     }
 
     pub(super) fn copy(&mut self, keys: &[&[u8]], to: &mut dyn Sink, outcome: &mut Outcome) -> Result<(), Error> {
+        if self.exports_cells {
+            return cells::copy(self.from, keys, to, outcome);
+        }
         let found = self.look(keys, outcome)?;
         let names: Vec<&[u8]> = found.iter().map(|found| found.key).collect();
         for (Found { key, kind, ends_at_ms, string }, comes) in found.into_iter().zip(to.begin(&names)?) {
@@ -46,13 +93,24 @@ impl Source<'_> {
                 outcome.there_already += 1;
                 continue;
             }
+            let losses = &mut outcome.losses;
+            if !self.is_dotted && string.as_ref().is_some_and(|set| is_redis_sketch(&set[2])) {
+                losses.add(SKETCH, shown(key));
+            }
+            if self.conflicts.contains(key) && (kind != "string" || self.has_several_types(key)?) {
+                losses.add(CONFLICT, shown(key));
+            }
             let is_in_parts = match kind.as_str() {
                 "string" => string.map_or(Ok(()), |set| to.put(set)).map(|()| false)?,
-                "hash" => self.scanned(b"HSCAN", b"HSET", key, to)?,
-                "set" => self.scanned(b"SSCAN", b"SADD", key, to)?,
-                "zset" => self.scanned(b"ZSCAN", b"ZADD", key, to)?,
+                "hash" => self.scanned(b"HSCAN", b"HSET", key, to, losses)?,
+                "set" => self.scanned(b"SSCAN", b"SADD", key, to, losses)?,
+                "zset" => self.scanned(b"ZSCAN", b"ZADD", key, to, losses)?,
                 "list" => self.list(key, to)?,
-                _ => self.stream(key, to)?,
+                _ if self.stream(key, ends_at_ms.is_some(), to, losses)? => true,
+                _ => {
+                    to.note_parts(key, false)?;
+                    continue;
+                }
             };
             if let Some(at_ms) = ends_at_ms {
                 to.put(words([&b"PEXPIREAT"[..], key, at_ms.to_string().as_bytes()]))?;
@@ -65,16 +123,20 @@ impl Source<'_> {
         Ok(())
     }
 
+    fn has_several_types(&mut self, key: &[u8]) -> Result<bool, Error> {
+        Ok(items(&self.from.call(&words([&b"DOT.TYPES"[..], key]))?).len() > 1)
+    }
+
     /// What it has beside keys, as commands that make it: libraries of functions, and the settings of buckets.
-    pub(super) fn decisions(&mut self) -> Result<Vec<Words>, Error> {
+    pub(super) fn decisions(&mut self, losses: &mut Losses) -> Result<Vec<Words>, Error> {
         let asked = [words([&b"FUNCTION"[..], b"LIST", b"WITHCODE"]), words([&b"DOT.BUCKET"[..], b"LIST"])];
         let answers = self.from.ask_each(&asked)?;
         for (command, answer) in asked.iter().zip(&answers) {
             // A server that does not know the command has none.
             if let OwnedFrame::Error(why) = answer
-                && why.starts_with("NOPERM ")
+                && !why.starts_with("ERR unknown command")
             {
-                eprintln!("dotted: not copied: {}", self.from.refused(&command[0], why));
+                losses.add(DENIED, self.from.refused(&command[0], why).to_string());
             }
         }
         let libraries = items(&answers[0]).iter().filter_map(|library| named(library, "library_code"));
@@ -93,42 +155,26 @@ impl Source<'_> {
 
     /// What these keys are, but for those that have gone since they were listed, or cannot be copied.
     fn look<'k>(&mut self, keys: &[&'k [u8]], outcome: &mut Outcome) -> Result<Vec<Found<'k>>, Error> {
-        let asked = keys.iter().flat_map(|key| [words([&b"TYPE"[..], key]), words([&b"PTTL"[..], key])]);
+        let expiry: &[u8] = if self.has_expiry_times { b"PEXPIRETIME" } else { b"PTTL" };
+        let asked = keys.iter().flat_map(|key| [words([&b"TYPE"[..], key]), words([expiry, key])]);
         let told = self.from.ask(&asked.collect::<Vec<_>>())?;
-        let now_ms = wall_ms() as i64;
+        let from_ms = if self.has_expiry_times { 0 } else { wall_ms() as i64 };
         let mut found = Vec::with_capacity(keys.len());
         for (key, told) in keys.iter().zip(told.chunks_exact(2)) {
-            let (kind, ttl_ms) = (text(&told[0]), number(&told[1]));
+            let (kind, expiry_ms) = (text(&told[0]), number(&told[1]));
             match kind.as_str() {
                 "none" => {}
                 "list" | "stream" if !self.taken.insert(key.to_vec()) => {}
                 "string" | "hash" | "set" | "zset" | "list" | "stream" => {
-                    let ends_at_ms = (ttl_ms >= 0).then_some(now_ms + ttl_ms);
+                    let ends_at_ms = (expiry_ms >= 0).then(|| from_ms.saturating_add(expiry_ms));
                     found.push(Found { key, kind, ends_at_ms, string: None });
                 }
-                _ => outcome.leave(key),
+                _ => outcome.losses.add(OTHER_TYPE, format!("{} ({kind})", shown(key))),
             }
         }
         self.read_strings(&mut found)?;
-        found.retain(|found| {
-            let is_foreign =
-                found.string.as_ref().and_then(|set| set.get(2)).is_some_and(|it| is_foreign_hyperloglog(it));
-            if is_foreign {
-                outcome.leave(found.key);
-            }
-            !is_foreign && (found.kind != "string" || found.string.is_some())
-        });
+        found.retain(|found| found.kind != "string" || found.string.is_some());
         Ok(found)
-    }
-
-    /// The answers; nothing of what is not there any more, or is something else by now.
-    fn ask_unless_gone(&mut self, commands: &[Words]) -> Result<Vec<OwnedFrame>, Error> {
-        let answers = self.from.ask_each(commands)?.into_iter().zip(commands).map(|(answer, command)| match answer {
-            OwnedFrame::Error(why) if GONE.iter().any(|gone| why.starts_with(gone)) => Ok(OwnedFrame::Null),
-            OwnedFrame::Error(why) => Err(self.from.refused(&command[0], &why)),
-            answer => Ok(answer),
-        });
-        answers.collect()
     }
 
     /// Reads strings, as many together as are no more than some megabytes.
@@ -143,7 +189,7 @@ impl Source<'_> {
             places.iter().map(|at| words([command, found[*at].key])).collect()
         };
         // One that is of another type by now has gone, as a string.
-        let lengths: Vec<i64> = self.ask_unless_gone(&of(b"STRLEN", &plain))?.iter().map(number).collect();
+        let lengths: Vec<i64> = self.from.ask_unless_gone(&of(b"STRLEN", &plain))?.iter().map(number).collect();
         let (mut read, mut from) = (Vec::with_capacity(plain.len()), 0);
         while from < plain.len() {
             let (mut upto, mut bytes) = (from + 1, lengths[from]);
@@ -151,7 +197,7 @@ impl Source<'_> {
                 bytes += lengths[upto];
                 upto += 1;
             }
-            read.extend(self.ask_unless_gone(&of(b"GET", &plain[from..upto]))?);
+            read.extend(self.from.ask_unless_gone(&of(b"GET", &plain[from..upto]))?);
             from = upto;
         }
         for (at, value) in plain.into_iter().zip(read) {
@@ -184,14 +230,26 @@ impl Source<'_> {
     }
 
     /// Hashes, sets and sorted sets, in the pages of their scans; says whether there were several.
-    fn scanned(&mut self, scan: &[u8], put: &[u8], key: &[u8], to: &mut dyn Sink) -> Result<bool, Error> {
+    fn scanned(
+        &mut self,
+        scan: &[u8],
+        put: &[u8],
+        key: &[u8],
+        to: &mut dyn Sink,
+        losses: &mut Losses,
+    ) -> Result<bool, Error> {
         let (mut cursor, mut is_in_parts) = (b"0".to_vec(), false);
+        let mut checks_ttls = put == b"HSET" && self.has_field_ttls;
         loop {
             let page = self.from.call(&words([scan, key, &cursor, b"COUNT", PAGE_ITEMS]))?;
             let [next, found] = items(&page) else { return Ok(is_in_parts) };
             let mut parts: Vec<&[u8]> = items(found).iter().map(bytes).collect();
             if (bytes(next) != b"0" || is_long(&parts)) && !std::mem::replace(&mut is_in_parts, true) {
                 to.note_parts(key, true)?;
+            }
+            if checks_ttls && !parts.is_empty() && self.any_field_expires(key, &parts)? {
+                losses.add(FIELD_TTL, shown(key));
+                checks_ttls = false;
             }
             if put == b"ZADD" {
                 // A scan shows a member before its score, which is written before it.
@@ -226,8 +284,12 @@ impl Source<'_> {
         Ok(true)
     }
 
-    fn stream(&mut self, key: &[u8], to: &mut dyn Sink) -> Result<bool, Error> {
-        let mut from = b"-".to_vec();
+    /// Copies a stream with its groups. Says whether there was anything to write.
+    fn stream(&mut self, key: &[u8], has_ttl: bool, to: &mut dyn Sink, losses: &mut Losses) -> Result<bool, Error> {
+        // Read first: an entry that is added meanwhile must not look like a deleted one.
+        let info = self.from.call_unless_gone(&words([&b"XINFO"[..], b"STREAM", key]))?;
+        let last_id = named(&info, "last-generated-id").and_then(|id| EntryId::parse(bytes(id), 0));
+        let (mut from, mut ids) = (b"-".to_vec(), Vec::new());
         // An entry is a command.
         to.note_parts(key, true)?;
         loop {
@@ -237,41 +299,36 @@ impl Source<'_> {
                 let parts = items(fields).iter().map(bytes);
                 to.put(words([&b"XADD"[..], key, bytes(id)].into_iter().chain(parts)))?;
                 from = [b"(", bytes(id)].concat();
+                ids.extend(EntryId::parse(bytes(id), 0));
             }
             if items(&found).len() < 1_000 {
                 break;
             }
         }
-        self.groups(key, to)?;
-        Ok(true)
+        let groups = groups::read(self.from, key)?;
+        for group in &groups {
+            let remainder = group.remainder(key, |id| ids.binary_search(id).is_ok());
+            group.commands(key).into_iter().chain(remainder).try_for_each(|command| to.put(command))?;
+        }
+        let kept_id = groups.iter().map(|group| group.last).chain(ids.last().copied()).max();
+        match kept_id {
+            None if last_id.is_some() => losses.add(EMPTY_STREAM, shown(key)),
+            Some(_) if last_id > kept_id => losses.add(STREAM_ID, shown(key)),
+            _ => {}
+        }
+        if has_ttl && ids.is_empty() && !groups.is_empty() {
+            losses.add(STREAM_TTL, shown(key));
+        }
+        Ok(kept_id.is_some())
     }
 
-    /// The groups that read a stream, and what they have been given and not acknowledged.
-    fn groups(&mut self, key: &[u8], to: &mut dyn Sink) -> Result<(), Error> {
-        let now_ms = wall_ms() as i64;
-        let groups = self.ask_unless_gone(&[words([&b"XINFO"[..], b"GROUPS", key])])?;
-        for group in groups.iter().flat_map(items) {
-            let of_group = |name| named(group, name).map_or(&[][..], bytes);
-            let (name, last) = (of_group("name"), of_group("last-delivered-id"));
-            to.put(words([&b"XGROUP"[..], b"CREATE", key, name, last, b"MKSTREAM"]))?;
-            let mut from = b"-".to_vec();
-            loop {
-                let pending = self.ask_unless_gone(&[words([&b"XPENDING"[..], key, name, &from, b"+", PAGE_ITEMS])])?;
-                let pending = pending.first().map_or(&[][..], items);
-                for entry in pending {
-                    let [id, consumer, idle_ms, times] = items(entry) else { continue };
-                    let [at_ms, times] = [now_ms - number(idle_ms), number(times)].map(|number| number.to_string());
-                    let claim = [&b"XCLAIM"[..], key, name, bytes(consumer), b"0", bytes(id)];
-                    let as_it_was = [b"TIME", at_ms.as_bytes(), b"RETRYCOUNT", times.as_bytes(), b"FORCE", b"JUSTID"];
-                    to.put(words(claim.into_iter().chain(as_it_was)))?;
-                    from = [b"(", bytes(id)].concat();
-                }
-                if pending.len() < 1_000 {
-                    break;
-                }
-            }
-        }
-        Ok(())
+    /// Has any of these fields of a hash a TTL?
+    fn any_field_expires(&mut self, key: &[u8], pairs: &[&[u8]]) -> Result<bool, Error> {
+        let (count, fields) = ((pairs.len() / 2).to_string(), pairs.iter().copied().step_by(2));
+        let ttls = self
+            .from
+            .call_unless_gone(&words([&b"HPTTL"[..], key, b"FIELDS", count.as_bytes()].into_iter().chain(fields)))?;
+        Ok(items(&ttls).iter().any(|ttl| number(ttl) >= 0))
     }
 }
 
@@ -280,15 +337,11 @@ fn is_long(words: &[&[u8]]) -> bool {
     words.iter().map(|word| word.len()).sum::<usize>() > PART_BYTES
 }
 
-/// Keys with siblings, if the server is one that keeps them.
-fn conflicts(from: &mut Client) -> Result<HashSet<Vec<u8>>, Error> {
-    let mut conflicts = HashSet::new();
-    if !text(&from.call(&words([&b"INFO"[..], b"server"]))?).contains("dotted_version:") {
-        return Ok(conflicts);
-    }
-    let mut cursor = b"0".to_vec();
+/// The keys with siblings or several types, of a Dotted node.
+fn keys_in_conflict(from: &mut Client, matching: Option<&str>) -> Result<HashSet<Vec<u8>>, Error> {
+    let (mut conflicts, mut cursor, pattern) = (HashSet::new(), b"0".to_vec(), matching.unwrap_or("*").as_bytes());
     loop {
-        let page = from.call(&words([&b"DOT.CONFLICTS"[..], &cursor, b"COUNT", b"10000"]))?;
+        let page = from.call(&words([&b"DOT.CONFLICTS"[..], &cursor, b"MATCH", pattern, b"COUNT", b"10000"]))?;
         let [next, found] = items(&page) else { return Ok(conflicts) };
         conflicts.extend(items(found).iter().map(|key| bytes(key).to_vec()));
         cursor = bytes(next).to_vec();
@@ -296,10 +349,4 @@ fn conflicts(from: &mut Client) -> Result<HashSet<Vec<u8>>, Error> {
             return Ok(conflicts);
         }
     }
-}
-
-/// Is this what a redis-server keeps for PFADD? It counts by another hash than is used here: what comes of both would be
-/// wrong, and it is no other string either.
-fn is_foreign_hyperloglog(value: &[u8]) -> bool {
-    value.starts_with(b"HYLL") && !value.starts_with(crate::command::HYPERLOGLOG)
 }

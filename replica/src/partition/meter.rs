@@ -1,0 +1,52 @@
+//! Limits the memory that one request takes: what it copies out of the store, and what it writes.
+
+use std::cell::Cell;
+
+use crate::operation::Failure;
+use crate::store::StoreError;
+
+/// What a cell is charged beside its name and values.
+pub(crate) const CELL_BYTES: usize = 32;
+
+/// Counts the bytes that a request holds. Once it is over its limit the request fails, even if a procedure ignores the
+/// error.
+#[derive(Debug)]
+pub(super) struct Meter {
+    limit: usize,
+    charged: Cell<usize>,
+    is_exceeded: Cell<bool>,
+}
+
+impl Meter {
+    pub(super) fn new(limit: usize) -> Self {
+        Self { limit, charged: Cell::new(0), is_exceeded: Cell::new(false) }
+    }
+
+    pub(super) fn charged(&self) -> usize {
+        self.charged.get()
+    }
+
+    pub(super) fn set_charged(&self, bytes: usize) -> Result<(), StoreError> {
+        self.charged.set(bytes);
+        self.check(bytes)
+    }
+
+    pub(super) fn charge(&self, bytes: usize) -> Result<(), StoreError> {
+        self.set_charged(self.charged().saturating_add(bytes))
+    }
+
+    /// Fails if `bytes` is over the limit. The error is a [`StoreError`] because that is what procedures propagate from
+    /// reads; [`Meter::verdict`] replaces it.
+    pub(super) fn check(&self, bytes: usize) -> Result<(), StoreError> {
+        self.is_exceeded.set(self.is_exceeded.get() || bytes > self.limit);
+        match self.is_exceeded.get() {
+            true => Err(StoreError(format!("the request needs more than {} bytes of memory", self.limit))),
+            false => Ok(()),
+        }
+    }
+
+    /// The outcome of the request, or [`Failure::TooMuch`] if it went over the limit.
+    pub(super) fn verdict<T>(&self, outcome: Result<T, Failure>) -> Result<T, Failure> {
+        if self.is_exceeded.get() { Err(Failure::TooMuch { limit_bytes: self.limit as u64 }) } else { outcome }
+    }
+}

@@ -1,0 +1,78 @@
+//! The time and memory limits of a script. A script that hits one is stopped, and its call is rolled back.
+
+use std::cell::Cell;
+use std::time::{Duration, Instant};
+
+use mlua::{HookTriggers, Lua, VmState};
+
+/// What a script may allocate. Library functions that build a result outside the interpreter check it too.
+pub(super) const MEMORY_BYTES: usize = 64 * 1024 * 1024;
+/// The clock is checked after at most this many instructions.
+const STEPS: usize = 250;
+/// One instruction can copy or compare all of the script's memory. The clock is checked before the instructions since
+/// the last check can have touched more than this.
+const TOUCHED_BYTES: usize = 128 * 1024 * 1024;
+
+/// The state of the running script.
+struct Limits {
+    began: Instant,
+    time: Duration,
+    /// The number of instructions between checks of the clock.
+    steps: Cell<usize>,
+    /// Has the script hit a limit? It cannot catch that and go on.
+    stop: Cell<Option<Stop>>,
+}
+
+/// The limit that stopped a script.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Stop {
+    Time,
+    Memory,
+    /// The store failed, or the call is over `command-memory-bytes`.
+    Call,
+}
+
+/// Starts the clock for a script.
+pub(super) fn begin(lua: &Lua, time: Duration) -> mlua::Result<()> {
+    lua.set_app_data(Limits { began: Instant::now(), time, steps: Cell::new(0), stop: Cell::new(None) });
+    check(lua)
+}
+
+/// The limit that the script has hit, if any.
+pub(super) fn stopped(lua: &Lua) -> Option<Stop> {
+    lua.app_data_ref::<Limits>()?.stop.get()
+}
+
+/// Stops the script, and gives the error to raise.
+pub(super) fn stop(lua: &Lua, why: Stop) -> mlua::Error {
+    let Some(limits) = lua.app_data_ref::<Limits>() else { return mlua::Error::runtime("no script is running") };
+    let why = limits.stop.get().unwrap_or(why);
+    limits.stop.set(Some(why));
+    mlua::Error::runtime(match why {
+        Stop::Time => format!(
+            "the script took longer than {} ms (CONFIG SET lua-time-limit; a map has 100 ms for each key)",
+            limits.time.as_millis()
+        ),
+        Stop::Memory => format!("not enough memory: a script may take {MEMORY_BYTES} bytes"),
+        Stop::Call => "a command of the script failed the whole call".to_owned(),
+    })
+}
+
+/// Fails if the script is out of time or was stopped, and adapts the interval of these checks to its memory.
+pub(super) fn check(lua: &Lua) -> mlua::Result<()> {
+    let Some(limits) = lua.app_data_ref::<Limits>() else { return Ok(()) };
+    if limits.stop.get().is_some() || limits.began.elapsed() > limits.time {
+        return Err(stop(lua, Stop::Time));
+    }
+    let steps = (TOUCHED_BYTES / lua.used_memory().next_power_of_two()).clamp(8, STEPS);
+    if limits.steps.replace(steps) != steps {
+        let every = HookTriggers::new().every_nth_instruction(steps as u32);
+        lua.set_global_hook(every, |lua, _| check(lua).map(|()| VmState::Continue))?;
+    }
+    Ok(())
+}
+
+/// Fails if a result of this size, built outside the interpreter, would be over the script's memory limit.
+pub(super) fn check_size(lua: &Lua, bytes: usize) -> mlua::Result<()> {
+    if bytes > MEMORY_BYTES { Err(stop(lua, Stop::Memory)) } else { Ok(()) }
+}

@@ -1,0 +1,120 @@
+//! Reads keys from a Dotted node with `DOT.EXPORT`, which shows every sibling and every type.
+//!
+//! A cell with one value becomes a plain Redis command, so a backup without conflicts or consumer groups also loads
+//! into a Redis. Everything else becomes `DOT.IMPORT`.
+
+use redis_protocol::resp2::types::OwnedFrame;
+use replica::CellKind;
+
+use super::{Outcome, Sink, groups};
+use crate::command::kind_named;
+use crate::error::Error;
+use crate::stream::{self, EntryId};
+use crate::tools::client::{Client, Words, bytes, items, named, number, words};
+
+/// The most siblings that one `DOT.SET` takes.
+const SET_SIBLINGS: usize = 4_096;
+
+/// Copies these keys.
+pub(super) fn copy(from: &mut Client, keys: &[&[u8]], to: &mut dyn Sink, outcome: &mut Outcome) -> Result<(), Error> {
+    let first_pages = from.ask(&keys.iter().map(|key| words([&b"DOT.EXPORT"[..], key])).collect::<Vec<_>>())?;
+    // A key without cells was removed after it was listed.
+    let (keys, pages): (Vec<&[u8]>, Vec<OwnedFrame>) =
+        keys.iter().copied().zip(first_pages).filter(|(_, page)| !cells(page).is_empty()).unzip();
+    for ((key, page), is_wanted) in keys.iter().zip(pages).zip(to.begin(&keys)?) {
+        if is_wanted {
+            copy_key(from, key, page, to)?;
+            outcome.copied += 1;
+        } else {
+            outcome.there_already += 1;
+        }
+    }
+    Ok(())
+}
+
+fn cells(page: &OwnedFrame) -> &[OwnedFrame] {
+    named(page, "cells").map_or(&[], items)
+}
+
+fn has_more(page: &OwnedFrame) -> bool {
+    named(page, "more").is_some_and(|more| number(more) > 0)
+}
+
+fn copy_key(from: &mut Client, key: &[u8], mut page: OwnedFrame, to: &mut dyn Sink) -> Result<(), Error> {
+    let expires_ms = named(&page, "expires").map(number).filter(|at_ms| *at_ms > 0);
+    let mut key_writer = KeyWriter { key, shown: None, has_groups: false };
+    let mut commands = key_writer.commands(from, &page)?;
+    let is_in_parts = commands.len() > 1 || has_more(&page);
+    if is_in_parts {
+        to.note_parts(key, true)?;
+    }
+    loop {
+        commands.into_iter().try_for_each(|command| to.put(command))?;
+        let Some([kind, name, ..]) = cells(&page).last().map(items).filter(|_| has_more(&page)) else { break };
+        page = from.call(&words([&b"DOT.EXPORT"[..], key, bytes(kind), bytes(name)]))?;
+        commands = key_writer.commands(from, &page)?;
+    }
+    if let Some(at_ms) = expires_ms {
+        to.put(words([&b"PEXPIREAT"[..], key, at_ms.to_string().as_bytes()]))?;
+    }
+    if is_in_parts { to.note_parts(key, false) } else { Ok(()) }
+}
+
+/// Turns the cells of one key into commands.
+struct KeyWriter<'k> {
+    key: &'k [u8],
+    /// The first kind exported, which the key shows. Redis commands would refuse the others.
+    shown: Option<CellKind>,
+    has_groups: bool,
+}
+
+impl KeyWriter<'_> {
+    fn commands(&mut self, from: &mut Client, page: &OwnedFrame) -> Result<Vec<Words>, Error> {
+        let mut commands: Vec<Words> = Vec::new();
+        for cell in cells(page) {
+            let cell: Vec<&[u8]> = items(cell).iter().map(bytes).collect();
+            let kind = cell.first().and_then(|kind| kind_named(kind)).filter(|_| cell.len() > 1);
+            let kind =
+                kind.ok_or_else(|| from.refused(b"DOT.EXPORT", "a cell of a type that this release does not know"))?;
+            let is_shown = *self.shown.get_or_insert(kind) == kind;
+            if kind == CellKind::Note && !std::mem::replace(&mut self.has_groups, true) {
+                // For a Redis. On Dotted the notes that follow replace what these commands write.
+                if is_shown || self.shown == Some(CellKind::Entry) {
+                    commands.extend(groups::portable(from, self.key)?);
+                }
+            }
+            match (self.plain(kind, cell[1], &cell[2..]).filter(|_| is_shown), commands.last_mut()) {
+                (Some(mut command), Some(last)) if last[0] == command[0] && kind != CellKind::Entry => {
+                    last.extend(command.split_off(2));
+                }
+                (Some(command), _) => commands.push(command),
+                (None, _) => commands.push(words([&b"DOT.IMPORT"[..], self.key].into_iter().chain(cell))),
+            }
+        }
+        Ok(commands)
+    }
+
+    /// The command that writes the cell, if one other than `DOT.IMPORT` can.
+    fn plain(&self, kind: CellKind, name: &[u8], values: &[&[u8]]) -> Option<Words> {
+        let command =
+            |command: &[u8], rest: &[&[u8]]| Some(words([command, self.key].into_iter().chain(rest.iter().copied())));
+        match (kind, values) {
+            (CellKind::Value, [value]) => command(b"SET", &[value]),
+            (CellKind::Value, [first, others @ ..]) if values.len() <= SET_SIBLINGS => {
+                command(b"DOT.SET", &[&[b"-", *first, b"ALSO", others.len().to_string().as_bytes()], others].concat())
+            }
+            (CellKind::Member, []) => command(b"SADD", &[name]),
+            (CellKind::Field, [value]) => command(b"HSET", &[name, value]),
+            (CellKind::Score, [score]) => command(b"ZADD", &[score, name]),
+            (CellKind::Item, [element]) => command(b"RPUSH", &[element]),
+            (CellKind::Entry, [fields]) => {
+                let (id, fields) = (EntryId::from_name(name)?.to_string(), stream::unpack(fields)?);
+                command(
+                    b"XADD",
+                    &[id.as_bytes()].into_iter().chain(fields.iter().map(|it| &it.0[..])).collect::<Vec<_>>(),
+                )
+            }
+            _ => None,
+        }
+    }
+}

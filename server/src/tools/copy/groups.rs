@@ -1,0 +1,93 @@
+//! Reads the consumer groups of a stream with Redis commands.
+
+use redis_protocol::resp2::types::OwnedFrame;
+
+use crate::error::Error;
+use crate::node::wall_ms;
+use crate::stream::EntryId;
+use crate::stream::group::{Delivery, Notes};
+use crate::tools::client::{Client, Words, bytes, items, named, number, words};
+
+/// How many pending entries are read at once.
+const PAGE_ENTRIES: usize = 1_000;
+
+/// A consumer group as a server shows it.
+pub(super) struct Group {
+    name: Vec<u8>,
+    /// The last entry that was delivered.
+    pub(super) last: EntryId,
+    /// The consumers, with the Unix time in ms at which each was last seen.
+    consumers: Vec<(Vec<u8>, u64)>,
+    pending: Vec<(EntryId, Delivery)>,
+}
+
+/// The groups of a stream; none if it was removed after it was listed.
+pub(super) fn read(from: &mut Client, key: &[u8]) -> Result<Vec<Group>, Error> {
+    let listed = from.call_unless_gone(&words([&b"XINFO"[..], b"GROUPS", key]))?;
+    items(&listed).iter().map(|group| Group::read(from, key, group)).collect()
+}
+
+/// The Redis commands that recreate the groups of a stream.
+pub(super) fn portable(from: &mut Client, key: &[u8]) -> Result<Vec<Words>, Error> {
+    Ok(read(from, key)?.iter().flat_map(|group| group.commands(key)).collect())
+}
+
+fn id_in(frame: Option<&OwnedFrame>) -> EntryId {
+    frame.and_then(|id| EntryId::parse(bytes(id), 0)).unwrap_or(EntryId::MIN)
+}
+
+fn ms_ago(idle_ms: &OwnedFrame) -> u64 {
+    wall_ms().saturating_sub(number(idle_ms).unsigned_abs())
+}
+
+impl Group {
+    fn read(from: &mut Client, key: &[u8], shown: &OwnedFrame) -> Result<Self, Error> {
+        let name = named(shown, "name").map_or(&[][..], bytes);
+        let consumers = from.call_unless_gone(&words([&b"XINFO"[..], b"CONSUMERS", key, name]))?;
+        let consumer = |it: &OwnedFrame| Some((bytes(named(it, "name")?).to_vec(), ms_ago(named(it, "idle")?)));
+        let consumers = items(&consumers).iter().filter_map(consumer).collect();
+        let (mut pending, mut start, count) = (Vec::new(), b"-".to_vec(), PAGE_ENTRIES.to_string());
+        loop {
+            let page = from.call_unless_gone(&words([&b"XPENDING"[..], key, name, &start, b"+", count.as_bytes()]))?;
+            for entry in items(&page) {
+                let [id, consumer, idle_ms, times] = items(entry) else { continue };
+                let (times, consumer) = (number(times).unsigned_abs(), bytes(consumer).into());
+                pending.push((id_in(Some(id)), Delivery { at_ms: ms_ago(idle_ms), times, consumer }));
+                start = [b"(", bytes(id)].concat();
+            }
+            if items(&page).len() < PAGE_ENTRIES {
+                let last = id_in(named(shown, "last-delivered-id"));
+                return Ok(Self { name: name.to_vec(), last, consumers, pending });
+            }
+        }
+    }
+
+    /// The Redis commands that recreate it, but for the idle times of consumers and pending entries that were deleted.
+    pub(super) fn commands(&self, key: &[u8]) -> Vec<Words> {
+        let create = words([&b"XGROUP"[..], b"CREATE", key, &self.name, self.last.to_string().as_bytes(), b"MKSTREAM"]);
+        let consumer = |(name, _): &(Vec<u8>, u64)| words([&b"XGROUP"[..], b"CREATECONSUMER", key, &self.name, name]);
+        let claim = |(id, Delivery { at_ms, times, consumer }): &(EntryId, Delivery)| {
+            let [id, at_ms, times] = [id.to_string(), at_ms.to_string(), times.to_string()];
+            let claim = [&b"XCLAIM"[..], key, &self.name, &consumer.0, b"0", id.as_bytes()];
+            words(claim.into_iter().chain([
+                b"TIME",
+                at_ms.as_bytes(),
+                b"RETRYCOUNT",
+                times.as_bytes(),
+                b"FORCE",
+                b"JUSTID",
+            ]))
+        };
+        [create].into_iter().chain(self.consumers.iter().map(consumer)).chain(self.pending.iter().map(claim)).collect()
+    }
+
+    /// The `DOT.IMPORT` commands for what [`Group::commands`] cannot write. `is_there` says which entries exist.
+    pub(super) fn remainder(&self, key: &[u8], is_there: impl Fn(&EntryId) -> bool) -> Vec<Words> {
+        let mut notes = Notes::default();
+        self.consumers.iter().for_each(|(name, seen_ms)| notes.consumer(&self.name, name, *seen_ms));
+        let deleted = self.pending.iter().filter(|(id, _)| !is_there(id));
+        deleted.for_each(|(id, delivery)| notes.delivery(&self.name, *id, delivery));
+        let cells = notes.into_cells().into_iter();
+        cells.map(|(name, value)| words([&b"DOT.IMPORT"[..], key, b"groups", &name.0, &value.0])).collect()
+    }
+}

@@ -1,0 +1,42 @@
+//! What a copy leaves behind or changes. The tools name each loss and fail, unless the user accepts losses.
+
+use std::collections::BTreeMap;
+
+use crate::error::Error;
+use crate::logs::{one_line, say_last};
+
+/// How many names are shown for each kind of loss.
+const SHOWN_NAMES: usize = 10;
+
+/// Losses by their description, each with its count and the first names.
+#[derive(Default)]
+pub(in crate::tools) struct Losses(BTreeMap<&'static str, (u64, Vec<String>)>);
+
+impl Losses {
+    /// Records that the key, database or server of this name has suffered this loss.
+    pub(in crate::tools) fn add(&mut self, what: &'static str, name: String) {
+        let (count, names) = self.0.entry(what).or_default();
+        *count += 1;
+        if names.len() < SHOWN_NAMES {
+            names.push(one_line(&name));
+        }
+    }
+
+    /// Prints the losses to standard error.
+    ///
+    /// # Errors
+    /// [`Error::NotWell`] if there are any, and they are not accepted.
+    pub(in crate::tools) fn report(&self, are_accepted: bool) -> Result<(), Error> {
+        for (what, (count, names)) in &self.0 {
+            let more = count - names.len() as u64;
+            let more = if more > 0 { format!(", and {more} more") } else { String::new() };
+            say_last(&format!("{what}: {}{more}", names.join(", ")));
+        }
+        if self.0.is_empty() || are_accepted {
+            return Ok(());
+        }
+        let why =
+            "the copy is not exact (see above); everything else was copied. With --accept-losses this is not an error";
+        Err(Error::NotWell(why.to_owned()))
+    }
+}
