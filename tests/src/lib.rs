@@ -31,3 +31,7 @@ pub fn run(seed: u64, plan: &Plan) -> Outcome {
 pub fn run_counting(seed: u64, plan: &Plan) -> Outcome {
     replica::world::run(seed, plan, &mut Workload::new(Taste::Counters))
 }
+
+#[doc = include_str!("released_members.md")]
+#[cfg(all(doc, feature = "released"))]
+pub mod released_members {}

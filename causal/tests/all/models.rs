@@ -338,6 +338,7 @@ fn violated(without: Without, writes: usize) -> BTreeSet<&'static str> {
 }
 
 #[test]
+#[ignore = "long: explores every order of events"]
 fn with_every_guard_nothing_is_lost_comes_back_or_differs() {
     assert_eq!(violated(Without::Nothing, 3), BTreeSet::new());
 }
@@ -353,11 +354,13 @@ fn a_restored_backup_that_goes_on_as_before_lets_a_dot_name_two_writes() {
 }
 
 #[test]
+#[ignore = "long: explores every order of events"]
 fn a_read_that_papers_over_a_gap_deletes_what_nobody_read() {
     assert!(violated(Without::Gaps, 3).contains("no value goes that nobody had read"));
 }
 
 #[test]
+#[ignore = "long: explores every order of events"]
 fn a_write_that_answers_with_the_whole_context_deletes_what_nobody_read() {
     assert!(violated(Without::OwnWriteContext, 3).contains("no value goes that nobody had read"));
 }
@@ -373,6 +376,7 @@ fn a_pruned_context_brings_replaced_values_back() {
 }
 
 #[test]
+#[ignore = "long: explores every order of events"]
 fn a_place_forgotten_without_a_clock_brings_removed_values_back() {
     assert!(violated(Without::NodeClock, 3).contains("no value comes back"));
 }

@@ -77,6 +77,7 @@ fn a_node_that_joins_by_name_waits_for_the_other_to_start() {
 
 /// Its members would be told to find it at `0.0.0.0`, where each finds itself.
 #[test]
+#[ignore = "long: restarts nodes or waits for timeouts"]
 fn a_node_that_is_told_of_at_no_address_is_joined_by_nobody() {
     let data = tempfile::tempdir().expect("a directory");
     let first = Process::serve(&data.path().join("a"), &["--listen", "0.0.0.0:0", "--peer-listen", "0.0.0.0:0"]);
@@ -92,6 +93,7 @@ fn a_node_that_is_told_of_at_no_address_is_joined_by_nobody() {
 }
 
 #[test]
+#[ignore = "long: restarts nodes or waits for timeouts"]
 fn what_cannot_be_reached_is_said_before_anything_starts() {
     let data = tempfile::tempdir().expect("a directory");
     let data = data.path().join("data");

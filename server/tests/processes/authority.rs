@@ -1,5 +1,5 @@
 //! An authority, and certificates of it.
-#![allow(dead_code, unreachable_pub, reason = "each suite uses its part")]
+#![expect(unreachable_pub, reason = "the suites are modules of one test program")]
 
 use std::path::{Path, PathBuf};
 

@@ -160,11 +160,11 @@ fn a_request_of_http_ends_its_connection_before_its_body_is_taken_for_commands()
 }
 
 #[test]
+#[ignore = "needs a network interface other than loopback"]
 fn without_a_password_clients_of_other_machines_are_told_why_they_are_refused() {
-    // An address of this machine that is none of its loopback: without one there is nobody to try it with.
-    let probe = std::net::UdpSocket::bind("0.0.0.0:0").and_then(|probe| probe.connect("192.0.2.1:9").map(|()| probe));
-    let own = probe.and_then(|probe| probe.local_addr()).map(|address| address.ip());
-    let Some(own) = own.ok().filter(|own| !own.is_loopback() && !own.is_unspecified()) else { return };
+    let listed = std::process::Command::new("hostname").arg("-I").output().expect("hostname runs").stdout;
+    let own = String::from_utf8_lossy(&listed).split_whitespace().find_map(|it| it.parse::<std::net::Ipv4Addr>().ok());
+    let own = own.expect("an IPv4 address other than loopback");
     let data = tempfile::tempdir().unwrap();
     let serve = |name: &str, more: &[&str]| {
         let listen = format!("{own}:0");

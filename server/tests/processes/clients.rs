@@ -1,17 +1,12 @@
-//! The clients people use - redis-py, ioredis, node-redis, go-redis, redis-rs - against one node and against three, in
-//! RESP2 and RESP3; and what is built on them: BullMQ, Celery, RQ, dramatiq, huey, limits.
+//! Real clients against one node and against three, in RESP2 and RESP3: redis-py, ioredis, node-redis and redis-rs. And
+//! what is built on them: Sidekiq, Bull, BullMQ, Celery, RQ, dramatiq, huey and limits.
 //!
-//! All but redis-rs are programs from elsewhere: `DOTTED_WITH_CLIENTS` names a directory with `node_modules`, and must
-//! find redis-py and the others in the `python3` that comes first; where it is not set and one of them is not there, the test says so
-//! and passes. go-redis has a variable of its own (`clients/go_redis.rs`).
+//! The programs are in `tests/clients`. `cargo xtask long` installs their libraries, and sets `PATH` and `NODE_PATH`.
 
 mod redis_rs;
 use std::process::Command;
 
-use crate::support::{Process, three_nodes};
-
-/// How a script says that it lacks something.
-const MISSING: i32 = 77;
+use crate::support::{Process, said, three_nodes};
 
 fn try_with(program: &str, script: &str) {
     let data = tempfile::tempdir().expect("a directory");
@@ -26,36 +21,25 @@ fn port(node: &Process) -> &str {
 }
 
 fn run(program: &str, script: &str, arguments: &[&str]) {
-    let modules = std::env::var_os("DOTTED_WITH_CLIENTS");
     let path = format!("{}/tests/clients/{script}", env!("CARGO_MANIFEST_DIR"));
-    let mut command = Command::new(program);
-    command.arg(path).args(arguments).env("NODE_PATH", modules.clone().unwrap_or_default());
-    let output = command.output().ok();
-    let is_missing = output.as_ref().is_none_or(|output| {
-        let why = String::from_utf8_lossy(&output.stderr);
-        output.status.code() == Some(MISSING) || why.contains("Cannot find module")
-    });
-    if is_missing {
-        assert!(modules.is_none(), "{command:?} cannot be run, and DOTTED_WITH_CLIENTS is set: {output:?}");
-        eprintln!("{command:?} cannot be run: nothing was tried");
-        return;
-    }
-    let output = output.expect("it ran");
-    let (said, why) = (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
-    assert!(output.status.success(), "{script}:\n{said}{why}");
+    // One that waits for a lost job fails.
+    said(&Command::new("timeout").args(["180", program, &path]).args(arguments).output().expect("timeout runs"));
 }
 
 #[test]
+#[ignore = "needs redis-py"]
 fn redis_py() {
     try_with("python3", "redis_py.py");
 }
 
 #[test]
+#[ignore = "needs ioredis"]
 fn ioredis() {
     try_with("node", "ioredis.js");
 }
 
 #[test]
+#[ignore = "needs node-redis"]
 fn node_redis() {
     try_with("node", "node_redis.js");
 }
@@ -68,6 +52,7 @@ fn two_nodes_with_one_slot(data: &std::path::Path) -> [Process; 2] {
 }
 
 #[test]
+#[ignore = "needs Celery, RQ, dramatiq, huey and limits"]
 fn job_queues_and_rate_limits_of_python() {
     let data = tempfile::tempdir().expect("a directory");
     let [_first, second] = two_nodes_with_one_slot(data.path());
@@ -75,10 +60,29 @@ fn job_queues_and_rate_limits_of_python() {
 }
 
 #[test]
+#[ignore = "needs BullMQ"]
 fn bullmq() {
     let data = tempfile::tempdir().expect("a directory");
     let [_first, second] = two_nodes_with_one_slot(&data.path().join("one"));
     run("node", "bullmq.js", &[port(&second), "bull"]);
     let three = three_nodes(data.path());
     run("node", "bullmq.js", &[port(&three[1]), "{bull}"]);
+}
+
+#[test]
+#[ignore = "needs Bull and BullMQ"]
+fn bull_and_bullmq_run_every_job_of_bulk_adds_flows_and_retries() {
+    let data = tempfile::tempdir().expect("a directory");
+    let [_first, second] = two_nodes_with_one_slot(&data.path().join("one"));
+    run("node", "job_counts.js", &[port(&second), "bull"]);
+    let three = three_nodes(data.path());
+    run("node", "job_counts.js", &[port(&three[1]), "{bull}"]);
+}
+
+#[test]
+#[ignore = "needs Sidekiq"]
+fn sidekiq_runs_every_large_job_that_is_scheduled_or_fails() {
+    let data = tempfile::tempdir().expect("a directory");
+    let [_first, second] = two_nodes_with_one_slot(data.path());
+    run("ruby", "sidekiq_jobs.rb", &[port(&second)]);
 }

@@ -66,8 +66,8 @@ fn what_is_no_setting_is_refused_with_where_it_stands() {
             "line 1: invalid value 'sometimes' for '--durability <DURABILITY>' [possible values:",
         ),
         (
-            "listen = 6379",
-            "line 1: invalid value '6379' for '--listen <HOST:PORT>': invalid socket address syntax: it takes a host and a port, as in 127.0.0.1:6379",
+            "listen = 99999",
+            "line 1: invalid value '99999' for '--listen <HOST:PORT>': invalid socket address syntax: it takes a host and a port, as in 127.0.0.1:6379",
         ),
         ("faults = \"perhaps\"", "line 1: invalid value 'perhaps' for '--faults <yes|no>'"),
         ("name = 1.5", "line 1: name takes a text, a whole number, or true or false"),

@@ -2,8 +2,7 @@
 //!
 //! The scripts in `conformance/` are a command per line, quoted as in redis-cli. Before it may stand: `~` the reply is
 //! compared without regard to order, `?` only its kind is, `!` it differs, as the table in COMMANDS.md says, and is not
-//! compared. Without redis-server (a Debian package of that name) there is nothing to compare with, and the suite says
-//! so; with `DOTTED_WITH_REDIS=1`, as CI has it, that is a failure.
+//! compared.
 
 #![allow(clippy::unwrap_used, reason = "a test may stop at what should not be")]
 
@@ -11,8 +10,8 @@ mod peer;
 mod random;
 mod rights;
 
-use peer::{Redis, Speaker, Value};
 use crate::support::Process;
+use peer::{Redis, Speaker, Value};
 
 /// What a line asks to be compared.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -90,20 +89,14 @@ fn run_script(script: &str, ours: &mut Speaker, theirs: &mut Speaker) -> Vec<Str
     differences.collect()
 }
 
-/// Both servers, or nothing if the suite is left out.
-fn both() -> Option<(Process, tempfile::TempDir, Redis)> {
-    let is_there = std::process::Command::new("redis-server").arg("--version").output().is_ok();
-    if !is_there {
-        assert!(std::env::var_os("DOTTED_WITH_REDIS").is_none(), "redis-server is not installed");
-        println!("nothing was compared: redis-server is not installed");
-        return None;
-    }
+/// Both servers.
+fn both() -> (Process, tempfile::TempDir, Redis) {
     let data = tempfile::tempdir().unwrap();
-    Some((Process::serve(data.path(), &["--in-memory"]), data, Redis::start()))
+    (Process::serve(data.path(), &["--in-memory"]), data, Redis::start())
 }
 
 fn conforms(script: &str) {
-    let Some((dotted, _data, redis)) = both() else { return };
+    let (dotted, _data, redis) = both();
     for protocol in [2, 3] {
         let (mut ours, mut theirs) = (Speaker::new(&dotted.address, protocol), Speaker::new(&redis.address, protocol));
         ours.call(&words("FLUSHALL"));
@@ -117,6 +110,7 @@ macro_rules! scripts {
     ($($name:ident)*) => {
         $(
             #[test]
+            #[ignore = "needs redis-server"]
             fn $name() {
                 conforms(include_str!(concat!("conformance/", stringify!($name), ".txt")));
             }
@@ -141,8 +135,9 @@ fn heard(subscriber: &mut Speaker, marker: &str) -> Vec<Value> {
 /// Each command of the script makes the same events, in the same order, here and in Redis. `~`: in some order; `!`: not
 /// compared.
 #[test]
+#[ignore = "needs redis-server"]
 fn keyspace_notifications_are_those_of_redis() {
-    let Some((dotted, _data, redis)) = both() else { return };
+    let (dotted, _data, redis) = both();
     for protocol in [2, 3] {
         let mut sides = [&dotted.address, &redis.address].map(|address| {
             let (mut speaker, mut subscriber) = (Speaker::new(address, protocol), Speaker::new(address, protocol));
@@ -185,8 +180,9 @@ fn keyspace_notifications_are_those_of_redis() {
 
 /// What a monitor sees of each command, without time and address; and what it is told of its own.
 #[test]
+#[ignore = "needs redis-server"]
 fn a_monitor_sees_what_redis_shows_it() {
-    let Some((dotted, _data, redis)) = both() else { return };
+    let (dotted, _data, redis) = both();
     for protocol in [2, 3] {
         let [ours, theirs] = [&dotted.address, &redis.address].map(|address| {
             let (mut speaker, mut monitor) = (Speaker::new(address, protocol), Speaker::new(address, protocol));
@@ -219,8 +215,9 @@ fn a_monitor_sees_what_redis_shows_it() {
 }
 
 #[test]
+#[ignore = "needs redis-server"]
 fn random_commands_on_large_keys_have_the_same_replies() {
-    let Some((dotted, _data, redis)) = both() else { return };
+    let (dotted, _data, redis) = both();
     for seed in 0..random::LARGE_SEEDS {
         let protocol = 2 + (seed % 2) as u8;
         let (mut ours, mut theirs) = (Speaker::new(&dotted.address, protocol), Speaker::new(&redis.address, protocol));
@@ -235,8 +232,9 @@ fn random_commands_on_large_keys_have_the_same_replies() {
 }
 
 #[test]
+#[ignore = "needs redis-server"]
 fn random_commands_have_the_same_replies() {
-    let Some((dotted, _data, redis)) = both() else { return };
+    let (dotted, _data, redis) = both();
     for seed in 0..random::SEEDS {
         let protocol = 2 + (seed % 2) as u8;
         let (mut ours, mut theirs) = (Speaker::new(&dotted.address, protocol), Speaker::new(&redis.address, protocol));

@@ -53,6 +53,7 @@ fn aside(data: &Path) -> Vec<PathBuf> {
 }
 
 #[test]
+#[ignore = "long: restarts nodes or waits for timeouts"]
 fn a_damaged_node_of_a_cluster_sets_its_records_aside_and_is_filled_again_by_the_others() {
     let folder = tempfile::tempdir().unwrap();
     let [a, _b, mut c] = three_nodes(folder.path());
@@ -109,6 +110,7 @@ fn a_damaged_node_of_a_cluster_sets_its_records_aside_and_is_filled_again_by_the
 /// The story: all three were damaged while they were down, each set its records aside and trusted the others, nobody
 /// served, and all of them knew what all knew: nothing. The cluster was whole again within seconds, and empty.
 #[test]
+#[ignore = "long: restarts nodes or waits for timeouts"]
 fn nodes_that_are_all_damaged_at_once_do_not_begin_with_nothing() {
     let folder = tempfile::tempdir().unwrap();
     // They find each other again where they were.
@@ -168,6 +170,7 @@ fn records_file_in(aside: &Path) -> PathBuf {
 
 /// A single node has nobody: whatever the damage hits, it starts with the rest, says what is lost, and works.
 #[test]
+#[ignore = "long: restarts nodes or waits for timeouts"]
 fn a_damaged_single_node_keeps_what_can_be_read_and_names_what_cannot() {
     for engine in ["fjall", "redb"] {
         for round in 0..6 {

@@ -11,6 +11,7 @@ fn dot_of(client: &mut crate::support::Client, key: &str) -> String {
 }
 
 #[test]
+#[ignore = "long: restarts nodes or waits for timeouts"]
 fn every_acknowledged_write_survives_kill_9_and_every_life_has_dots_of_its_own() {
     for (engine, durability) in
         [("fjall", "always"), ("fjall", "interval"), ("fjall", "none"), ("redb", "always"), ("redb", "interval")]

@@ -23,11 +23,12 @@ enum Way {
 struct Mount(tempfile::TempDir);
 
 impl Mount {
-    fn new() -> Option<Self> {
+    fn new() -> Self {
         let folder = tempfile::tempdir().unwrap();
         let mounted =
             Command::new("mount").args(["-t", "tmpfs", "-o", "size=48m", "tmpfs"]).arg(folder.path()).output();
-        mounted.is_ok_and(|output| output.status.success()).then_some(Self(folder))
+        assert!(mounted.as_ref().is_ok_and(|output| output.status.success()), "cannot mount a tmpfs: {mounted:?}");
+        Self(folder)
     }
 
     fn grow(&self) {
@@ -61,13 +62,7 @@ fn serve_bounded(data: &Path, engine: &str) -> Process {
 }
 
 fn fill(way: Way, engine: &str) {
-    let mount = match way {
-        Way::FileSystem => match Mount::new() {
-            Some(mount) => Some(mount),
-            None => return println!("NOT TRIED: a full file system, because none can be mounted here"),
-        },
-        Way::FileSize => None,
-    };
+    let mount = matches!(way, Way::FileSystem).then(Mount::new);
     let folder = tempfile::tempdir().unwrap();
     let data = mount.as_ref().map_or(folder.path(), |mount| mount.0.path()).join("data");
     let mut node = match way {
@@ -108,6 +103,7 @@ fn fill(way: Way, engine: &str) {
 }
 
 #[test]
+#[ignore = "needs the right to mount a tmpfs"]
 fn a_full_file_system_ends_the_node_before_it_promises_more() {
     fill(Way::FileSystem, "fjall");
     fill(Way::FileSystem, "redb");

@@ -384,6 +384,7 @@ fn who_has_just_started_answers_when_it_has_met_the_others() {
 
 /// Who watches over processes took a node for dead that waited for its cluster, and ended it.
 #[test]
+#[ignore = "long: restarts nodes or waits for timeouts"]
 fn who_waits_for_the_others_says_that_it_is_there() {
     let [free, http] = [(); 2].map(|()| format!("127.0.0.1:{}", crate::support::three_free_ports()));
     let flags = ["--in-memory", "--http", &http, "--join", &free];
@@ -398,4 +399,74 @@ fn who_waits_for_the_others_says_that_it_is_there() {
         assert!(!waits.is_finished(), "it still waits");
         assert!(waits.join().unwrap().expect("nobody is there").contains("--join"));
     });
+}
+
+#[test]
+fn no_response_may_be_reused_without_asking() {
+    let (node, http, _data) = alone(&[]);
+    node.client().run("DOT.SET cart - milk");
+    node.client().run("DOT.SET cart - bread");
+    let cart = http.get("/kv/cart");
+    assert_eq!((cart.status, cart.header("cache-control")), (300, Some("private, no-cache")));
+    for path in ["/kv/none", "/kv", "/types/cart", "/status", "/health", "/page.js", "/nowhere"] {
+        assert_eq!(http.get(path).header("cache-control"), Some("no-store"), "{path}");
+    }
+    let foreign = http.ask("GET", "/kv/cart", &[("Origin", "http://elsewhere")], b"");
+    assert_eq!((foreign.status, foreign.header("cache-control")), (403, Some("no-store")));
+}
+
+#[test]
+fn if_match_is_honoured_on_reads_and_writes() {
+    let (node, http, _data) = alone(&[]);
+    for path in ["/kv/k", "/kv/h?field=f"] {
+        let status = |method, tag: &str| http.ask(method, path, &[("If-Match", tag)], b"new").status;
+        let tag = || http.get(path).header("etag").expect("a tag").to_owned();
+        assert_eq!([status("PUT", "*"), status("GET", "*"), http.get(path).status], [412, 412, 404], "{path}");
+        http.ask("PUT", path, &[], b"old");
+        let old = tag();
+        assert_eq!([status("GET", &old), status("GET", &format!("W/{old}")), status("PUT", "*")], [200, 412, 204]);
+        assert_eq!([status("GET", &old), status("PUT", &old), status("DELETE", &old)], [412, 412, 400]);
+        assert_eq!(http.get(path).text(), "new");
+        let current = tag();
+        node.client().run("FLUSHALL");
+        assert_eq!([status("PUT", &current), http.get(path).status], [412, 404], "it must not undo a removal");
+    }
+}
+
+#[test]
+fn a_header_that_a_route_does_not_honour_is_refused() {
+    let (node, http, _data) = alone(&[]);
+    let date = "Sat, 01 Jan 2000 00:00:00 GMT";
+    let everywhere = [
+        ("Content-Range", "bytes 0-1/9", 400),
+        ("Content-Encoding", "gzip", 415),
+        ("Content-MD5", "AAAA", 400),
+        ("If-Unmodified-Since", date, 400),
+        ("If-Modified-Since", date, 400),
+        ("Range", "bytes=0-1", 400),
+    ];
+    let tags = [("If-Match", "*", 400), ("If-None-Match", "*", 400), ("X-Dotted-Context", "-", 400)];
+    for (path, more) in [("/kv/k", &[][..]), ("/types/k", &tags), ("/command", &tags)] {
+        for (name, value, status) in everywhere.iter().chain(more) {
+            let headers = [("Content-Type", "application/json"), (name, value)];
+            let answer = http.ask("POST", path, &headers, br#"["SET", "k", "v"]"#);
+            assert_eq!(answer.status, *status, "{path}, {name}");
+            assert!(answer.text().contains(&name.to_ascii_lowercase()), "{}", answer.text());
+        }
+    }
+    let twice = [("X-Dotted-Context", "-"), ("X-Dotted-Context", "-")];
+    assert_eq!(http.ask("PUT", "/kv/k", &twice, b"v").status, 400);
+    assert_eq!(http.ask("GET", "/status", &[("If-Match", "\"x\"")], b"").status, 400);
+    assert_eq!(node.client().run("DBSIZE"), "0");
+}
+
+#[test]
+fn a_node_name_stays_a_label_value_in_the_metrics() {
+    let (node, http, data) = alone(&["--name", "a"]);
+    let _other = Process::serve(data.path(), &["--in-memory", "--name", "b\"} 1 \\", "--join", &node.peer_address()]);
+    let mut client = node.client();
+    client.until("DOT.LAYOUT SHOW", |shown| shown.matches("serving\n1024").count() == 2);
+    // A peer is named once it lacks a write.
+    client.run("DOT.FAULT CUT a");
+    client.until("DOT.WITH W 1 SET k v", |_| http.get("/metrics").text().contains(r#"peer="b\"} 1 \\""#));
 }

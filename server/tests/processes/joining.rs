@@ -92,6 +92,7 @@ fn who_has_not_joined_anybody_yet_is_nobody_to_join() {
 /// other for replaced, and the cluster fell apart into single nodes for good; one that was told to join at what was its
 /// own address by then did not start.
 #[test]
+#[ignore = "long: restarts nodes or waits for timeouts"]
 fn nodes_that_have_exchanged_their_addresses_at_a_restart_are_one_cluster_still() {
     for (places, joins_again) in [([1, 0].as_slice(), false), (&[1, 2, 0], true)] {
         let (data, port) = (tempfile::tempdir().unwrap(), crate::support::three_free_ports());
@@ -160,6 +161,7 @@ fn beside_a_copy(dirs: &[tempfile::TempDir]) -> (Process, Process) {
 }
 
 #[test]
+#[ignore = "long: restarts nodes or waits for timeouts"]
 fn a_copied_directory_is_refused_beside_its_original() {
     let dirs = three_directories();
     let (a, b) = beside_a_copy(&dirs);
@@ -173,6 +175,7 @@ fn a_copied_directory_is_refused_beside_its_original() {
 
 /// Both were heard from then on, each by its own connection, and what the one had on disk counted as the other's.
 #[test]
+#[ignore = "long: restarts nodes or waits for timeouts"]
 fn who_was_silent_while_its_copy_was_let_in_is_not_heard_any_more() {
     let dirs = three_directories();
     let (a, mut b) = beside_a_copy(&dirs);
@@ -189,6 +192,7 @@ fn who_was_silent_while_its_copy_was_let_in_is_not_heard_any_more() {
 
 /// The story: whoever gave a wrong address with `--join` could not get at his keys any more, without it neither.
 #[test]
+#[ignore = "long: restarts nodes or waits for timeouts"]
 fn a_node_that_finds_nobody_to_join_is_what_it_was() {
     let data = tempfile::tempdir().unwrap();
     let alone = Process::serve(data.path(), &[]);
@@ -202,6 +206,7 @@ fn a_node_that_finds_nobody_to_join_is_what_it_was() {
 
 /// The story: a dead node was removed, and its supervisor started it again. It said `OK` to writes of which nobody heard.
 #[test]
+#[ignore = "long: restarts nodes or waits for timeouts"]
 fn a_node_that_was_removed_while_it_was_dead_takes_no_client_any_more() {
     let dirs = three_directories();
     let a = Process::serve(dirs[0].path(), &["--name", "a"]);
@@ -226,6 +231,7 @@ fn a_node_that_was_removed_while_it_was_dead_takes_no_client_any_more() {
 /// The story: the link was there still when the cut was over. The node that had been removed meanwhile went on for good,
 /// and said `OK` to writes of which nobody heard. What it had, nobody could look at any more.
 #[test]
+#[ignore = "long: restarts nodes or waits for timeouts"]
 fn a_node_that_was_removed_while_it_was_cut_off_ends_when_it_is_heard_and_can_be_looked_at_alone() {
     let dirs = three_directories();
     let a = Process::serve(dirs[0].path(), &["--name", "a"]);
@@ -374,6 +380,7 @@ fn a_node_that_the_others_cannot_reach_is_told_so_and_is_no_member() {
 
 /// The other way round it waited for ever as well.
 #[test]
+#[ignore = "long: restarts nodes or waits for timeouts"]
 fn a_node_that_does_not_reach_a_member_where_that_one_says_that_it_is_does_not_join() {
     let dirs = [(); 2].map(|()| tempfile::tempdir().unwrap());
     let door = format!("127.0.0.1:{}", crate::support::three_free_ports());

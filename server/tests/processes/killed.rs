@@ -56,6 +56,7 @@ fn clients_of_the_other_nodes_notice_nothing_of_one_that_is_killed() {
 
 /// A node that had stored a write before it told of it would bring it back, beside the one that was repeated and removed.
 #[test]
+#[ignore = "long: restarts nodes or waits for timeouts"]
 fn what_was_repeated_and_removed_does_not_come_back_with_the_node_that_was_killed() {
     let data = tempfile::tempdir().expect("a folder");
     let [mut a, b, _c] = three_nodes(data.path());

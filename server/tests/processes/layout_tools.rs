@@ -79,6 +79,7 @@ fn a_layout_is_staged_shown_committed_and_waited_for() {
 }
 
 #[test]
+#[ignore = "long: restarts nodes or waits for timeouts"]
 fn a_member_joins_leaves_and_is_removed() {
     let data = tempfile::tempdir().unwrap();
     let [a, b, _c] = three_nodes(data.path());

@@ -1,26 +1,11 @@
 //! The web page in a real browser, and the description of HTTP by a tester that is driven by it.
-//!
-//! Both want a program from elsewhere: without it the test says so and passes, unless `DOTTED_WITH_BROWSER` or
-//! `DOTTED_WITH_SCHEMATHESIS` is set.
 
-use std::process::{Command, Output};
+use std::process::Command;
 
-use crate::support::Process;
-
-/// How a script says that it lacks something.
-const MISSING: i32 = 77;
-
-/// Runs a program; nothing if it, or what it needs, is not there.
-fn run(command: &mut Command, must: &str) -> Option<Output> {
-    let output = command.output().ok().filter(|output| output.status.code() != Some(MISSING));
-    assert!(output.is_some() || std::env::var_os(must).is_none(), "{command:?} cannot be run, and {must} is set");
-    if output.is_none() {
-        eprintln!("{command:?} cannot be run: nothing was tried");
-    }
-    output
-}
+use crate::support::{Process, said};
 
 #[test]
+#[ignore = "needs Chromium and playwright"]
 fn the_page_shows_siblings_decides_between_them_and_takes_no_value_for_a_part_of_itself() {
     let data = tempfile::tempdir().unwrap();
     let node = Process::serve(data.path(), &["--in-memory", "--name", "solo", "--http", "127.0.0.1:0"]);
@@ -37,8 +22,7 @@ fn the_page_shows_siblings_decides_between_them_and_takes_no_value_for_a_part_of
     client.run("XADD visits * event signed-in");
     let page = format!("http://{}/", client.info("http_address"));
     let script = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/page/look.py");
-    let Some(output) = run(Command::new("python3").args([script, &page]), "DOTTED_WITH_BROWSER") else { return };
-    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    said(&Command::new("python3").args([script, &page]).output().expect("python3 runs"));
     assert_eq!(client.run("GET cart"), "milk and eggs");
     assert_eq!(client.run("HGET profile city"), "Bergen");
     assert_eq!(client.run("HVALS binary"), "tea");
@@ -46,6 +30,7 @@ fn the_page_shows_siblings_decides_between_them_and_takes_no_value_for_a_part_of
 }
 
 #[test]
+#[ignore = "needs schemathesis"]
 fn what_is_described_is_what_is_answered() {
     let data = tempfile::tempdir().unwrap();
     // On disk: a node in memory refuses `dw=1`, as it has to.
@@ -66,10 +51,5 @@ fn what_is_described_is_what_is_answered() {
         "--seed",
         "1",
     ];
-    let Some(output) =
-        run(Command::new("schemathesis").args(flags).current_dir(data.path()), "DOTTED_WITH_SCHEMATHESIS")
-    else {
-        return;
-    };
-    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stdout));
+    said(&Command::new("schemathesis").args(flags).current_dir(data.path()).output().expect("schemathesis runs"));
 }

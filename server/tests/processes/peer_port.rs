@@ -226,6 +226,7 @@ fn serve(data: &Path, flags: &[&str], more: &[String]) -> Result<Process, String
 }
 
 #[test]
+#[ignore = "long: restarts nodes or waits for timeouts"]
 fn with_certificates_only_nodes_of_the_authority_come_in() {
     let data = tempfile::tempdir().expect("it works");
     let [ours, others] = ["ours", "others"].map(|name| {
@@ -308,6 +309,7 @@ fn clients_come_by_tls_and_need_a_certificate_if_that_is_asked_for() {
 /// The story: a stray node of another cluster at the address of a member that was down: every other member was refused
 /// there, and ended.
 #[test]
+#[ignore = "long: restarts nodes or waits for timeouts"]
 fn members_outlive_a_stranger_at_the_address_of_one_of_them() {
     let data = tempfile::tempdir().expect("it works");
     let port = crate::support::three_free_ports();
@@ -366,6 +368,7 @@ fn way(from: u16, to: u16) -> Arc<AtomicUsize> {
 /// The story: a connection that stood and let nothing through was never given up, though a new one worked at once: the
 /// nodes were apart for as long as it stood, and if it was the one for bulk, thought that all was well.
 #[test]
+#[ignore = "long: restarts nodes or waits for timeouts"]
 fn a_connection_on_which_nothing_comes_is_replaced() {
     let data = tempfile::tempdir().expect("it works");
     let (port, way_port) = (crate::support::three_free_ports(), crate::support::three_free_ports());
@@ -392,6 +395,7 @@ fn a_connection_on_which_nothing_comes_is_replaced() {
 
 /// The story: a frame was announced longer than it was, and everything that its sender said afterwards was taken for the rest.
 #[test]
+#[ignore = "long: restarts nodes or waits for timeouts"]
 fn a_frame_that_does_not_come_to_its_end_ends_its_connection() {
     let data = tempfile::tempdir().expect("it works");
     let node = Process::serve(data.path(), &[]);

@@ -1,5 +1,5 @@
 //! Real processes and real connections for the suites.
-#![allow(dead_code, unreachable_pub, reason = "each suite uses its part")]
+#![expect(unreachable_pub, reason = "the suites are modules of one test program")]
 
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::net::TcpStream;
@@ -71,6 +71,13 @@ impl Process {
         }
         let status = child.wait().expect("it has ended");
         Err(format!("{output}{status}"))
+    }
+
+    /// The most memory that it has had, in MiB.
+    pub fn peak_mib(&self) -> u64 {
+        let status = std::fs::read_to_string(format!("/proc/{}/status", self.child.id())).expect("it runs");
+        let peak = status.lines().find_map(|line| line.strip_prefix("VmHWM:")).expect("Linux reports it");
+        peak.trim().trim_end_matches(" kB").parse::<u64>().expect("a number") / 1024
     }
 
     /// What it has logged.
@@ -237,6 +244,13 @@ impl Client {
         self.call(&command.split(' ').collect::<Vec<_>>())
     }
 
+    /// Sends the commands as a transaction, and gives the reply of `EXEC`.
+    pub fn transaction<T: AsRef<[u8]>>(&mut self, commands: &[Vec<T>]) -> String {
+        assert_eq!(self.run("MULTI"), "OK");
+        commands.iter().for_each(|command| assert_eq!(self.call(command), "QUEUED"));
+        self.run("EXEC")
+    }
+
     /// A line of INFO.
     pub fn info(&mut self, name: &str) -> String {
         let text = self.call(&["INFO"]);
@@ -317,6 +331,86 @@ pub fn three_nodes(data: &Path) -> [Process; 3] {
         node.client().until("DOT.LAYOUT SHOW", |shown| shown.matches("serving\n1024").count() == 3);
     }
     [a, b, c]
+}
+
+/// Waits until every node hears all the others, and none lacks an event.
+pub fn until_well(nodes: &[&Process]) {
+    let deadline = Instant::now() + 3 * PATIENCE;
+    for node in nodes {
+        loop {
+            let status = dotted(&["status", "--node", &node.address]);
+            let shown = String::from_utf8_lossy(&status.stdout);
+            // The row of another member ends with what it lacks and what it has more.
+            let others = shown.lines().filter(|row| row.starts_with("   ") && row.contains(" yes "));
+            let in_step = others.filter(|row| row.split_whitespace().rev().take(2).all(|count| count == "0")).count();
+            if status.status.success() && in_step == nodes.len() - 1 {
+                break;
+            }
+            assert!(Instant::now() < deadline, "{shown}{}", String::from_utf8_lossy(&status.stderr));
+            std::thread::sleep(Duration::from_millis(100));
+        }
+    }
+}
+
+/// A redis-server or valkey-server with the password `pass word`; it ends with this value.
+pub struct Redis {
+    child: Child,
+    pub address: String,
+}
+
+impl Redis {
+    pub fn start(program: &str, data: &Path) -> Self {
+        let port = three_free_ports().to_string();
+        let mut command = Command::new(program);
+        command
+            .args(["--bind", "127.0.0.1", "--port", &port, "--save", "", "--requirepass", "pass word", "--dir"])
+            .arg(data);
+        let child = command.stdout(Stdio::null()).spawn().unwrap_or_else(|why| panic!("cannot run {program}: {why}"));
+        let server = Self { child, address: format!("127.0.0.1:{port}") };
+        // Whoever else may be at that port for a moment does not answer so.
+        let is_there = || -> std::io::Result<bool> {
+            let mut stream = TcpStream::connect(&server.address)?;
+            stream.set_read_timeout(Some(Duration::from_secs(1)))?;
+            stream.write_all(b"PING\r\n")?;
+            let mut answer = [0; 7];
+            stream.read_exact(&mut answer)?;
+            Ok(&answer == b"-NOAUTH")
+        };
+        let deadline = Instant::now() + PATIENCE;
+        while !is_there().unwrap_or(false) {
+            assert!(Instant::now() < deadline, "{program} does not answer");
+            std::thread::sleep(Duration::from_millis(20));
+        }
+        server
+    }
+
+    pub fn client(&self) -> Client {
+        let mut client = Client::connect(&self.address);
+        client.call(&["AUTH", "pass word"]);
+        client
+    }
+
+    pub fn url(&self) -> String {
+        format!("redis://:pass%20word@{}", self.address)
+    }
+}
+
+impl Drop for Redis {
+    fn drop(&mut self) {
+        let _ = self.child.kill();
+        let _ = self.child.wait();
+    }
+}
+
+/// A node without a data directory.
+pub fn in_memory(more: &[&str]) -> Process {
+    Process::serve(Path::new("unused"), &[&["--in-memory"], more].concat())
+}
+
+/// The values of the siblings in a reply of `DOT.GET`, the winner first.
+pub fn sibling_values(reply: &str) -> Vec<&str> {
+    let lines: Vec<&str> = reply.lines().collect();
+    lines.windows(2).filter(|pair| pair[0] == "value").map(|pair| pair[1]).collect()
 }
 
 /// Three consecutive free ports, whose peer ports are free as well. Each call gives others, and none that the system

@@ -128,6 +128,7 @@ fn http_is_spoken_by_tls_alone_or_beside_the_plain_one() {
 }
 
 #[test]
+#[ignore = "long: restarts nodes or waits for timeouts"]
 fn a_certificate_that_is_replaced_is_shown_without_a_restart() {
     let data = tempfile::tempdir().expect("a directory");
     let [ours, others] = ["ours", "others"].map(|name| {

@@ -2,10 +2,8 @@
 
 use std::fs::Permissions;
 use std::os::unix::fs::PermissionsExt as _;
-use std::path::Path;
-use std::process::{Child, Command, Stdio};
 
-use crate::support::{Client, Process, dotted, refused, request, said, three_nodes};
+use crate::support::{Client, Process, Redis, dotted, refused, request, said, three_nodes};
 
 /// Keys of every type, some of more than a page.
 fn fill(client: &mut Client) {
@@ -54,6 +52,7 @@ fn shown(client: &mut Client) -> Vec<String> {
 }
 
 #[test]
+#[ignore = "long: restarts nodes or waits for timeouts"]
 fn a_backup_of_a_running_node_makes_a_new_cluster_the_same() {
     let data = tempfile::tempdir().unwrap();
     let (old, new) = (Process::serve(&data.path().join("old"), &[]), Process::serve(&data.path().join("new"), &[]));
@@ -108,7 +107,7 @@ fn a_backup_brings_back_long_elements_functions_and_buckets() {
     from.call(&["FUNCTION", "LOAD", "#!lua name=l\nredis.register_function('f', function() return 7 end)"]);
     assert_eq!(from.run("DOT.BUCKET SET orders: W 1 STRICT MONOTONIC TIMEOUT 900"), "OK");
     let file = data.path().join("backup");
-    std::fs::File::create(&file).unwrap().set_permissions(Permissions::from_mode(0o600)).unwrap();
+    std::fs::File::create(&file).unwrap().set_permissions(Permissions::from_mode(0o644)).unwrap();
     said(&dotted(&["backup", file.to_str().unwrap(), "--node", &old.address]));
     assert_eq!(file.metadata().unwrap().permissions().mode() & 0o777, 0o600);
     assert_eq!(said(&dotted(&["restore", file.to_str().unwrap(), "--node", &new.address])), "2 keys restored\n");
@@ -117,54 +116,19 @@ fn a_backup_brings_back_long_elements_functions_and_buckets() {
     }
 }
 
-struct Redis(Child);
-
-impl Drop for Redis {
-    fn drop(&mut self) {
-        let _ = self.0.kill();
-        let _ = self.0.wait();
-    }
-}
-
-/// A real redis-server, if there is one; CI has it.
-fn redis(data: &Path) -> Option<(Redis, String)> {
-    let port = crate::support::three_free_ports().to_string();
-    let mut command = Command::new("redis-server");
-    command.args(["--port", &port, "--save", "", "--requirepass", "pass word", "--dir"]).arg(data);
-    let child = command.stdout(Stdio::null()).spawn().ok();
-    assert!(child.is_some() || std::env::var_os("DOTTED_WITH_REDIS").is_none(), "redis-server cannot be run");
-    let (server, address) = (Redis(child?), format!("127.0.0.1:{port}"));
-    // Whoever else may be at that port for a moment does not answer so.
-    let is_there = || -> std::io::Result<bool> {
-        let mut stream = std::net::TcpStream::connect(&address)?;
-        stream.set_read_timeout(Some(std::time::Duration::from_secs(1)))?;
-        std::io::Write::write_all(&mut stream, b"PING\r\n")?;
-        let mut answer = [0; 7];
-        std::io::Read::read_exact(&mut stream, &mut answer)?;
-        Ok(&answer == b"-NOAUTH")
-    };
-    while !is_there().unwrap_or(false) {
-        std::thread::sleep(std::time::Duration::from_millis(20));
-    }
-    Some((server, address))
-}
-
 #[test]
+#[ignore = "needs redis-server"]
 fn a_running_redis_is_imported_into_a_cluster() {
     let data = tempfile::tempdir().unwrap();
-    let Some((_redis, address)) = redis(data.path()) else { return };
-    let mut from = Client::connect(&address);
-    from.call(&["AUTH", "pass word"]);
+    let redis = Redis::start("redis-server", data.path());
+    let (mut from, address) = (redis.client(), &redis.address);
     fill(&mut from);
     let three = three_nodes(data.path());
-    let url = format!("redis://:pass%20word@{address}");
+    let url = redis.url();
     let to = ["--node", &three[0].address];
-    assert_eq!(
-        said(&dotted(&[&["import", &url], &to[..]].concat())),
-        "9 keys imported; 1 have types that cannot be copied (the first: seen)\n"
-    );
+    assert_eq!(said(&dotted(&[&["import", &url, "--accept-losses"], &to[..]].concat())), "10 keys imported\n");
     assert_eq!(shown(&mut three[1].client()), shown(&mut from));
-    assert_eq!(three[2].client().run("DBSIZE"), "9");
+    assert_eq!(three[2].client().run("DBSIZE"), "10");
 
     three[0].client().run("SET number 7");
     let again = said(&dotted(&[&["import", &url, "--matching", "n*"], &to[..]].concat()));
@@ -182,6 +146,7 @@ fn a_running_redis_is_imported_into_a_cluster() {
     assert_eq!(three[0].client().run("EXISTS dotted-import:unfinished"), "0");
 
     // What cannot be here is named, and keeps nothing else from coming.
+    assert_eq!(three[0].client().run("CONFIG SET max-value-bytes 19999"), "OK");
     let long = "m".repeat(20_000);
     from.call(&["SADD", "long", &long]);
     from.call(&["SET", &format!("long{long}"), "v"]);
@@ -191,7 +156,7 @@ fn a_running_redis_is_imported_into_a_cluster() {
         partly.contains("2 keys were refused, or a part of them; all others are there. The first is 'long"),
         "{partly}"
     );
-    assert!(partly.contains("is over the limit of 16384"), "{partly}");
+    assert!(partly.contains("is over the limit of "), "{partly}");
     assert_eq!(three[0].client().run("EXISTS long0 long49 long"), "2");
 
     // The story: of a key that was refused in part, the next import said that it was there.
@@ -208,11 +173,11 @@ fn a_running_redis_is_imported_into_a_cluster() {
 }
 
 #[test]
+#[ignore = "needs redis-server"]
 fn the_files_of_a_redis_are_imported_and_stay_as_they_are() {
     let data = tempfile::tempdir().unwrap();
-    let Some((redis, address)) = redis(data.path()) else { return };
-    let mut from = Client::connect(&address);
-    from.call(&["AUTH", "pass word"]);
+    let redis = Redis::start("redis-server", data.path());
+    let mut from = redis.client();
     from.run("CONFIG SET appendonly yes");
     from.until("INFO persistence", |info| info.contains("aof_rewrite_in_progress:0"));
     for command in ["SET k v EX 1000", "RPUSH q a b", "SELECT 3", "SET other w", "SAVE"] {
@@ -228,13 +193,13 @@ fn the_files_of_a_redis_are_imported_and_stay_as_they_are() {
     };
     let mut client = node.client();
     for name in ["dump.rdb", "appendonlydir", "old.aof"] {
-        assert_eq!(said(&import(name, &[])), "2 keys imported\n", "{name}");
+        assert_eq!(said(&import(name, &["--accept-losses"])), "2 keys imported\n", "{name}");
         assert_eq!(client.run("LRANGE q 0 -1"), "a\nb");
         assert!(client.run("TTL k").parse::<i64>().unwrap() > 900);
         client.run("FLUSHALL");
     }
     assert_eq!(std::fs::read(data.path().join("old.aof")).unwrap(), old_log);
-    said(&import("dump.rdb", &["--database", "3"]));
+    assert!(refused(&import("dump.rdb", &["--database", "3"])).contains("database 0 (use --database 0)"));
     assert_eq!(client.run("KEYS *"), "other");
     assert!(refused(&import("broken.rdb", &[])).contains("redis-server does not read it"));
     assert!(refused(&import("absent.rdb", &[])).contains("cannot be read"));

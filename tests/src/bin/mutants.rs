@@ -453,7 +453,8 @@ fn cargo(place: &Path) -> Command {
 
 /// The first test that fails, if there is any.
 fn test(mutant: &Mutant, place: &Path) -> Result<Option<String>, String> {
-    let output = cargo(place).args(mutant.world).output().map_err(|why| why.to_string())?;
+    let output =
+        cargo(place).args(mutant.world).args(["--", "--include-ignored"]).output().map_err(|why| why.to_string())?;
     let said = String::from_utf8_lossy(&output.stdout).into_owned();
     match said.lines().find(|line| line.ends_with("... FAILED")) {
         Some(failed) => Ok(Some(failed.to_owned())),

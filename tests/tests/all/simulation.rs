@@ -46,6 +46,7 @@ fn nothing_is_lost_while_a_fourth_node_joins_and_an_old_owner_drops_out() {
 }
 
 #[test]
+#[ignore = "long: many seeds"]
 fn nothing_is_lost_that_only_stand_ins_hold_and_nothing_is_left_with_them() {
     let plan = Plan { nodes: 5, ..Plan::default() };
     assert_safe(&plan, 0..40);
@@ -53,17 +54,20 @@ fn nothing_is_lost_that_only_stand_ins_hold_and_nothing_is_left_with_them() {
 }
 
 #[test]
+#[ignore = "long: many seeds"]
 fn nothing_is_lost_while_a_copied_disk_runs_beside_its_original() {
     assert_safe(&Plan { copies: true, ..Plan::default() }, 0..60);
 }
 
 #[test]
+#[ignore = "long: many seeds"]
 fn nothing_is_lost_while_nodes_of_two_releases_run_side_by_side() {
     assert_safe(&Plan { upgrades: true, nodes: 5, ..Plan::default() }, 0..30);
 }
 
 /// The limits are a thousandth of what they are: values, cells, keys' states and messages come near them.
 #[test]
+#[ignore = "long: many seeds"]
 fn nothing_is_lost_near_the_limits_of_lengths() {
     assert_safe(&Plan { limits: true, calm_ms: 30_000, ..Plan::default() }, 0..15);
 }
@@ -81,6 +85,7 @@ fn a_record_that_vanishes_from_one_disk_is_written_anew_everywhere() {
 }
 
 #[test]
+#[ignore = "long: many seeds"]
 fn nothing_is_lost_while_operators_commit_layouts_on_both_sides_of_cuts() {
     assert_safe(&Plan { layouts: true, nodes: 5, ..Plan::default() }, 0..30);
 }
@@ -97,6 +102,7 @@ fn nothing_comes_back_when_an_owner_that_left_and_returned_is_answered_late() {
 
 /// A fault that never strikes tests nothing.
 #[test]
+#[ignore = "long: many seeds"]
 fn every_fault_strikes_and_majorities_are_compared() {
     let (mut struck, mut compared) = (std::collections::BTreeMap::<Fault, u64>::new(), 0);
     let plans = [

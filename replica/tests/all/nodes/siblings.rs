@@ -18,6 +18,7 @@ fn siblings(nodes: &mut Nodes) -> Vec<usize> {
 /// The story: one command of 20 KB, with 2,000 values for one key, kept the other owners busy for over a minute. They took
 /// each event in by itself, and each time compared every sibling with every other.
 #[test]
+#[ignore = "long: many events"]
 fn siblings_that_are_written_at_once_are_taken_in_at_once() {
     let mut nodes = Nodes::new(3, Settings::default());
     let values = (0..20_000).map(|n| ByteString::from(n.to_string())).collect();

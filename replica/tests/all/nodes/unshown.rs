@@ -86,6 +86,7 @@ impl Client {
 }
 
 #[test]
+#[ignore = "long: many events"]
 fn in_no_order_of_events_does_it_answer_other_than_one_that_says_everything_again() {
     const THEN: u32 = 4;
     for cell in [CellId::member("x"), CellId::score("x")] {

@@ -14,7 +14,7 @@ use server::error::Error;
 use crate::engines::store::{Records, all, all_back, build, copy, files, folder_in_memory};
 
 /// So many flips of each engine, unless `DOTTED_FLIPS` says otherwise.
-const FLIPS: u64 = 200;
+const FLIPS: u64 = 60;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Outcome {

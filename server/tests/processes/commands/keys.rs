@@ -128,7 +128,7 @@ fn draws_by_chance_give_as_many_as_are_wanted() {
 #[test]
 fn what_restore_is_given_is_held_to_the_limits() {
     let data = tempfile::tempdir().unwrap();
-    let node = Process::serve(data.path(), &[]);
+    let node = Process::serve(data.path(), &["--max-value-bytes", "65536"]);
     let mut client = node.client();
     let mut body = vec![1, 1];
     // One member of 70,000 bytes, and no deadline: as the format has it.

@@ -61,6 +61,7 @@ fn with_a_quorum_for_conditions_a_lock_is_granted_once() {
 }
 
 #[test]
+#[ignore = "long: restarts nodes or waits for timeouts"]
 fn a_node_in_memory_is_told_apart_from_those_with_a_disk() {
     let data = tempfile::tempdir().unwrap();
     let a = Process::serve(&data.path().join("a"), &["--name", "a", "--engine", "memory"]);
@@ -99,6 +100,7 @@ fn a_node_in_memory_is_told_apart_from_those_with_a_disk() {
 }
 
 #[test]
+#[ignore = "long: restarts nodes or waits for timeouts"]
 fn waitaof_counts_the_owners_that_have_the_last_write_on_disk() {
     let data = tempfile::tempdir().unwrap();
     // They sync once a second.

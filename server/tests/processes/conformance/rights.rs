@@ -65,8 +65,9 @@ fn categories(of: &mut Speaker) -> BTreeMap<String, Vec<String>> {
 }
 
 #[test]
+#[ignore = "needs redis-server"]
 fn commands_are_in_the_same_categories() {
-    let Some((dotted, _data, redis)) = both() else { return };
+    let (dotted, _data, redis) = both();
     let (mut ours, mut theirs) = (Speaker::new(&dotted.address, 2), Speaker::new(&redis.address, 2));
     let (here, there) = (categories(&mut ours), categories(&mut theirs));
     let mut compared = 0;
@@ -88,8 +89,9 @@ fn commands_are_in_the_same_categories() {
 }
 
 #[test]
+#[ignore = "needs redis-server"]
 fn the_same_is_permitted() {
-    let Some((dotted, _data, redis)) = both() else { return };
+    let (dotted, _data, redis) = both();
     let (mut ours, mut theirs) = (Speaker::new(&dotted.address, 2), Speaker::new(&redis.address, 2));
     let (here, there) = (categories(&mut ours), categories(&mut theirs));
     for (name, rules) in USERS {

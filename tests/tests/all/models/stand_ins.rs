@@ -457,64 +457,76 @@ const CRASHES: StandIns = StandIns { cells: 2, faults: Faults { crashes: 2, wipe
 const LOST_DISK: StandIns = StandIns { faults: Faults { crashes: 1, wipes: 1 }, ..QUIET };
 
 #[test]
+#[ignore = "long: explores every order of events"]
 fn a_stand_in_hands_over_what_replaces_what() {
     assert!((500_000..2_000_000).contains(&assert_holds(THREE_WRITES)));
 }
 
 #[test]
+#[ignore = "long: explores every order of events"]
 fn two_stand_ins_hand_over() {
     assert!((100_000..500_000).contains(&assert_holds(TWO_STAND_INS)));
 }
 
 #[test]
+#[ignore = "long: explores every order of events"]
 fn nodes_that_crash_lose_what_was_not_flushed_and_nothing_else() {
     assert!((100_000..2_000_000).contains(&assert_holds(CRASHES)));
 }
 
 #[test]
+#[ignore = "long: explores every order of events"]
 fn what_two_disks_had_survives_the_loss_of_one() {
     assert!((500_000..2_000_000).contains(&assert_holds(LOST_DISK)));
 }
 
 #[test]
+#[ignore = "long: explores every order of events"]
 fn a_stand_in_that_retires_before_every_owner_has_everything_loses_it_with_one_disk() {
     assert_fails(StandIns { without: Some(Guard::EveryOwner), ..LOST_DISK }, SAFE);
 }
 
 #[test]
+#[ignore = "long: explores every order of events"]
 fn a_stand_in_that_retires_on_what_owners_have_not_flushed_loses_it() {
     assert_fails(StandIns { without: Some(Guard::OnDisk), ..CRASHES }, SAFE);
 }
 
 #[test]
+#[ignore = "long: explores every order of events"]
 fn a_clock_that_is_flushed_without_its_cells_deletes_what_others_have() {
     assert_fails(StandIns { without: Some(Guard::OneBatch), ..CRASHES }, TRUE);
     assert_fails(StandIns { without: Some(Guard::OneBatch), ..CRASHES }, SAFE);
 }
 
 #[test]
+#[ignore = "long: explores every order of events"]
 fn a_node_that_starts_again_as_the_same_actor_lets_a_dot_name_two_writes() {
     assert_fails(StandIns { without: Some(Guard::NewIncarnation), ..CRASHES }, ONE);
     assert_fails(StandIns { without: Some(Guard::NewIncarnation), ..CRASHES }, SAFE);
 }
 
 #[test]
+#[ignore = "long: explores every order of events"]
 fn a_stand_in_that_forgets_how_much_it_has_minted_lets_a_dot_name_two_writes() {
     assert_fails(StandIns { without: Some(Guard::MintedIsKept), ..QUIET }, ONE);
     assert_fails(StandIns { without: Some(Guard::MintedIsKept), ..QUIET }, SAFE);
 }
 
 #[test]
+#[ignore = "long: explores every order of events"]
 fn a_delta_without_its_past_leaves_what_was_removed() {
     assert_fails(StandIns { without: Some(Guard::DeltaSaysPast), ..QUIET }, GONE);
 }
 
 #[test]
+#[ignore = "long: explores every order of events"]
 fn a_removal_that_is_forgotten_lets_a_late_message_bring_back_what_was_removed() {
     assert_fails(StandIns { without: Some(Guard::Residual), ..QUIET }, GONE);
 }
 
 #[test]
+#[ignore = "long: explores every order of events"]
 fn a_clock_that_counts_cells_that_have_not_come_loses_them() {
     assert_fails(StandIns { without: Some(Guard::CellsThatCame), ..CRASHES }, TRUE);
     assert_fails(StandIns { without: Some(Guard::CellsThatCame), ..CRASHES }, SAFE);

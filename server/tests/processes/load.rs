@@ -27,7 +27,7 @@ fn every_command_is_sent_as_often_as_was_asked_for_and_no_key_stays() {
         let figures: Vec<f64> = row[4..].iter().map(|figure| figure.parse().unwrap()).collect();
         assert!(figures[0] > 0.0 && figures[1..].is_sorted(), "{shown}");
     }
-    let count = |client: &mut support::Client, key: &str, command: &str| -> u64 {
+    let count = |client: &mut crate::support::Client, key: &str, command: &str| -> u64 {
         (0..50).map(|n| client.run(&format!("{command} dotted-bench:{key}:{n}")).parse::<u64>().unwrap_or(0)).sum()
     };
     assert_eq!(count(&mut client, "number", "GET"), 1_003);
@@ -83,7 +83,7 @@ fn it_ends_in_time_shows_a_table_and_says_what_was_refused() {
         "100",
     ]));
     let took = began.elapsed();
-    assert!(took >= std::time::Duration::from_secs(1) && took < support::PATIENCE, "{took:?}");
+    assert!(took >= std::time::Duration::from_secs(1) && took < crate::support::PATIENCE, "{took:?}");
     assert!(
         shown.starts_with("50 clients, pipelines of 1, values of 100 bytes, 10000 keys\nCOMMAND  REQUESTS  ERRORS"),
         "{shown}"

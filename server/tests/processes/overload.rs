@@ -127,7 +127,7 @@ fn a_command_of_very_many_keys_is_carried_out_in_a_cluster() {
     const KEYS: usize = 50_000;
     let _alone = alone_on_the_disk();
     let data = tempfile::tempdir().expect("a directory");
-    let [a, b, _c] = support::three_nodes(data.path());
+    let [a, b, _c] = crate::support::three_nodes(data.path());
     let keys: Vec<String> = (0..KEYS).map(|n| format!("key-{n}")).collect();
     let pairs = keys.iter().flat_map(|key| [key.as_str(), "v"]);
     let command: Vec<&str> = std::iter::once("MSET").chain(pairs).collect();
@@ -140,30 +140,13 @@ fn a_command_of_very_many_keys_is_carried_out_in_a_cluster() {
 fn a_client_that_has_taken_its_replies_has_nothing_in_buffers() {
     let _alone = alone_on_the_disk();
     let data = tempfile::tempdir().expect("a directory");
-    let [a, b, c] = support::three_nodes(data.path());
+    let [a, b, c] = crate::support::three_nodes(data.path());
     assert_eq!(a.client().call(&[b"SET".as_slice(), b"k", &vec![b'x'; 4 << 20]]), "OK");
     for node in [&a, &b, &c] {
         let (mut watcher, mut reader) = (node.client(), node.client());
         assert_eq!(reader.run("GET k").len(), 4 << 20);
         watcher.until("CLIENT LIST", |list| buffered(list).iter().all(|bytes| *bytes < 1 << 20));
     }
-}
-
-/// The story: six kilobytes of commands had a node build a reply of four gigabytes.
-#[test]
-fn a_short_request_does_not_multiply_a_long_value_without_end() {
-    let data = tempfile::tempdir().expect("a directory");
-    let node = Process::serve(data.path(), &["--in-memory"]);
-    let mut client = node.client();
-    assert_eq!(client.call(&["SET", "k", &"x".repeat(4 << 20)]), "OK");
-    assert!(client.run(&format!("MGET{}", " k".repeat(300))).ends_with("name each once"));
-    assert_eq!(client.run("MGET k none k").len(), 2 * (4 << 20) + "\n(nil)\n".len());
-    client.run("MULTI");
-    (0..40).for_each(|_| drop(client.run("GET k")));
-    client.run("INCR n");
-    let said = client.run("EXEC");
-    assert_eq!(said.lines().filter(|line| line.starts_with("ERR it was carried out")).count(), 8);
-    assert!(said.ends_with("\n1"));
 }
 
 #[test]

@@ -1,0 +1,206 @@
+//! Data and nodes of the released commit 617f1f0 work with this one.
+//!
+//! `tests/released/617f1f0.tar.gz` is what [`write_all`] left when that commit's binary ran it. It is never written again:
+//! a later release adds an archive of its own (see `DOTTED_KEEP_DATA`).
+
+mod upgrade;
+
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use crate::support::{Client, Process, dotted, in_memory, said, sibling_values, until_well};
+
+/// The commands that wrote the data.
+const WRITES: &[&str] = &[
+    "SET text hello",
+    "SET expiring later PXAT 4102444800000",
+    "SET removed x",
+    "DEL removed",
+    "INCRBY visits 40",
+    "INCRBYFLOAT price 2.5",
+    "SETBIT flags 70 1",
+    "PFADD people ann bob",
+    "HSET user name Ada old x",
+    "HDEL user old",
+    "HINCRBY user logins 3",
+    "SADD tags a b c",
+    "SREM tags b",
+    "ZADD board 2 ann 1.5 bob",
+    "ZINCRBY board 1 bob",
+    "RPUSH queue b d",
+    "LPUSH queue a",
+    "LINSERT queue AFTER b c",
+    "XADD log 1-1 n one",
+    "XADD log 2-1 n two",
+    "XGROUP CREATE log readers 0",
+    "XREADGROUP GROUP readers ann COUNT 1 STREAMS log >",
+    "DOT.SET cart - milk",
+    "DOT.SET cart - bread",
+    "DOT.BUCKET SET orders: W 1",
+];
+const LIBRARY: &str = "#!lua name=kept\nredis.register_function('seven', function() return 7 end)";
+
+/// Commands with the replies that the data must give, reads first.
+const FACTS: &[(&str, &str)] = &[
+    ("MGET text expiring removed visits price", "hello\nlater\n(nil)\n40\n2.5"),
+    ("EXPIRETIME expiring", "4102444800"),
+    ("BITPOS flags 1", "70"),
+    ("PFCOUNT people", "2"),
+    ("HGETALL user", "logins\n3\nname\nAda"),
+    ("SMEMBERS tags", "a\nc"),
+    ("ZRANGE board 0 -1 WITHSCORES", "ann\n2\nbob\n2.5"),
+    ("LRANGE queue 0 -1", "a\nb\nc\nd"),
+    ("XPENDING log readers", "1\n1-1\n1-1\nann\n1"),
+    ("FCALL seven 1 text", "7"),
+    ("DOT.BUCKET GET orders:1", "prefix\norders:\nsettings\nW\n1\nsiblings\n1"),
+    ("PFADD people ann", "0"),
+    ("INCR visits", "41"),
+    ("RPUSH queue e", "5"),
+    ("XREADGROUP GROUP readers bob STREAMS log >", "log\n2-1\nn\ntwo"),
+];
+
+/// The longest name that the release took: a record's key has it twice or three times.
+fn longest() -> String {
+    "n".repeat(16 * 1024)
+}
+
+/// The binary of 617f1f0, which `cargo xtask long` builds.
+fn released() -> PathBuf {
+    std::env::var_os("DOTTED_RELEASED").expect("DOTTED_RELEASED names the binary of 617f1f0").into()
+}
+
+fn serve(binary: &Path, data: &Path, more: &[&str]) -> Process {
+    let mut command = Command::new(binary);
+    command.args(["serve", "--faults", "--when-damaged", "refuse", "--data"]).arg(data).args(more);
+    if !more.contains(&"--listen") {
+        command.args(["--listen", "127.0.0.1:0"]);
+    }
+    Process::run(command).unwrap_or_else(|output| panic!("the node did not start: {output}"))
+}
+
+fn cluster(binary: &Path, data: &Path) -> [Process; 3] {
+    let a = serve(binary, &data.join("a"), &["--name", "a"]);
+    let [b, c] = ["b", "c"].map(|name| serve(binary, &data.join(name), &["--name", name, "--join", &a.peer_address()]));
+    until_well(&[&a, &b, &c]);
+    [a, b, c]
+}
+
+fn stop(node: &mut Process) {
+    node.terminate();
+    assert!(node.wait().success(), "{}", node.log());
+}
+
+fn write(client: &mut Client) {
+    WRITES.iter().for_each(|command| assert!(!client.run(command).starts_with("ERR"), "{command}"));
+    assert_eq!(client.call(&["FUNCTION", "LOAD", LIBRARY]), "kept");
+    let name = longest();
+    client.call(&["XADD", &name, "1-1", "f", "v"]);
+    client.call(&["XGROUP", "CREATE", &name, &name, "0"]);
+    client.call(&["XREADGROUP", "GROUP", &name, &name, "STREAMS", &name, ">"]);
+}
+
+fn check(client: &mut Client) {
+    for (command, expected) in FACTS {
+        // A backup of that release holds the time that was left, so an expiry time moves by a moment.
+        let reply = client.run(command).replace("4102444801", "4102444800");
+        assert_eq!(reply, *expected, "{command}");
+    }
+    assert_eq!(sibling_values(&client.run("DOT.GET cart")), ["bread", "milk"]);
+    let name = longest();
+    assert_eq!(client.call(&["XGROUP", "DELCONSUMER", &name, &name, &name]), "1");
+}
+
+/// More than fjall keeps in memory, so that its directory has a table beside the journal.
+const FILLERS: usize = 120;
+
+fn filler(n: usize) -> String {
+    format!("{n:04}").repeat(64 * 1024)
+}
+
+/// Writes a directory of each engine, those of a cluster with a healed netsplit, and a backup.
+fn write_all(binary: &Path, data: &Path) {
+    for engine in ["fjall", "redb"] {
+        let mut node = serve(binary, &data.join(engine), &["--engine", engine]);
+        let mut client = node.client();
+        write(&mut client);
+        if engine == "fjall" {
+            (0..FILLERS).for_each(|n| drop(client.call(&["SET", &format!("filler{n}"), &filler(n)])));
+            let tables = data.join("fjall/records/keyspaces/1/tables");
+            client.until("PING", |_| std::fs::read_dir(&tables).is_ok_and(|mut all| all.next().is_some()));
+            client.run("SET last word");
+        }
+        stop(&mut node);
+    }
+    let mut nodes = cluster(binary, data);
+    let [mut a, mut b, _] = nodes.each_ref().map(Process::client);
+    write(&mut b);
+    a.run("DOT.FAULT CUT a");
+    for (client, side, alive) in [(&mut a, "left", 1), (&mut b, "right", 2)] {
+        client.until("DOT.LAYOUT SHOW", |shown| shown.matches("alive\n1").count() == alive);
+        client.run(&format!("DOT.WITH W 1 HSET split field {side}"));
+        client.run("DOT.WITH W 1 HINCRBY split count 1");
+    }
+    b.run("DOT.FAULT HEAL");
+    until_well(&nodes.each_ref());
+    said(
+        &Command::new(binary)
+            .args(["backup", "--node", &nodes[2].address])
+            .arg(data.join("backup"))
+            .output()
+            .expect("it runs"),
+    );
+    nodes.iter_mut().for_each(stop);
+}
+
+fn check_all(data: &Path) {
+    let ours = Path::new(env!("CARGO_BIN_EXE_dotted"));
+    for engine in ["fjall", "redb"] {
+        let mut node = serve(ours, &data.join(engine), &["--engine", engine]);
+        let mut client = node.client();
+        check(&mut client);
+        if engine == "fjall" {
+            assert!((0..FILLERS).all(|n| client.run(&format!("GET filler{n}")) == filler(n)));
+            assert_eq!(client.run("GET last"), "word");
+        }
+        stop(&mut node);
+        assert_eq!(serve(ours, &data.join(engine), &["--engine", engine]).client().run("GET visits"), "41");
+    }
+    let nodes = cluster(ours, data);
+    check(&mut nodes[0].client());
+    for mut client in nodes.each_ref().map(Process::client) {
+        assert_eq!(sibling_values(&client.run("DOT.GET split FIELD field")), ["right", "left"]);
+        assert_eq!(client.run("HGET split count"), "2");
+    }
+    let restored = in_memory(&[]);
+    said(&dotted(&["restore", data.join("backup").to_str().expect("a path"), "--node", &restored.address]));
+    check(&mut restored.client());
+}
+
+#[test]
+fn data_directories_and_a_backup_of_the_release_open_whole() {
+    let (data, archive) =
+        (tempfile::tempdir().unwrap(), concat!(env!("CARGO_MANIFEST_DIR"), "/tests/released/617f1f0.tar.gz"));
+    said(&Command::new("tar").args(["-xzf", archive, "-C"]).arg(data.path()).output().expect("tar runs"));
+    check_all(data.path());
+}
+
+/// With `DOTTED_KEEP_DATA=FILE` the data is also saved as an archive.
+#[test]
+#[ignore = "needs a build of 617f1f0"]
+fn data_that_the_released_binary_writes_now_opens_whole() {
+    let data = tempfile::tempdir().unwrap();
+    write_all(&released(), data.path());
+    if let Some(archive) = std::env::var_os("DOTTED_KEEP_DATA") {
+        said(
+            &Command::new("tar")
+                .arg("-czSf")
+                .arg(archive)
+                .arg("-C")
+                .arg(data.path())
+                .arg(".")
+                .output()
+                .expect("tar runs"),
+        );
+    }
+    check_all(data.path());
+}

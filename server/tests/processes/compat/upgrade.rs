@@ -1,0 +1,127 @@
+//! A rolling upgrade from 617f1f0, while clients write through every node.
+
+use std::io::{BufRead as _, BufReader, Write as _};
+use std::net::TcpStream;
+use std::path::Path;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
+use std::time::Duration;
+
+use super::{released, serve, stop};
+use crate::support::{PATIENCE, Process, dotted, refused, request, three_free_ports, until_well};
+
+/// The writes of one client: a string, a member, an element, a script's field and an increment for each number.
+fn commands(port: u16, n: usize) -> [Vec<String>; 5] {
+    let script = "return redis.call('hset',KEYS[1],ARGV[1],1)";
+    let words = |text: String| text.split(' ').map(str::to_owned).collect::<Vec<_>>();
+    [
+        words(format!("SET key:{port}:{n} {n}")),
+        words(format!("SADD set:{port} {n}")),
+        words(format!("RPUSH list:{port} {n}")),
+        ["EVAL", script, "1", &format!("hash:{port}"), &n.to_string()].map(str::to_owned).into(),
+        words(format!("INCR count:{port}")),
+    ]
+}
+
+/// Writes until it is told to stop, and connects again when its node restarts. Gives the numbers whose writes were all
+/// acknowledged, and how many numbers it tried.
+fn write_through(port: u16, progress: &AtomicUsize, is_over: &AtomicBool) -> (Vec<usize>, usize) {
+    let (mut acknowledged, mut tried) = (Vec::new(), 0);
+    while !is_over.load(Relaxed) {
+        let Ok(stream) = TcpStream::connect(("127.0.0.1", port)) else {
+            std::thread::sleep(Duration::from_millis(20));
+            continue;
+        };
+        stream.set_read_timeout(Some(PATIENCE)).expect("a timeout can be set");
+        let mut replies = BufReader::new(&stream).lines();
+        let mut succeeds = |command: &Vec<String>| {
+            (&stream).write_all(&request(command)).is_ok()
+                && replies.next().is_some_and(|line| line.is_ok_and(|line| !line.starts_with('-')))
+        };
+        while !is_over.load(Relaxed) {
+            tried += 1;
+            if !commands(port, tried).iter().all(&mut succeeds) {
+                break;
+            }
+            acknowledged.push(tried);
+            progress.fetch_add(1, Relaxed);
+            std::thread::sleep(Duration::from_millis(10));
+        }
+    }
+    (acknowledged, tried)
+}
+
+/// Stops the clients when the upgrade ends, also by a panic.
+struct Over<'f>(&'f AtomicBool);
+
+impl Drop for Over<'_> {
+    fn drop(&mut self) {
+        self.0.store(true, Relaxed);
+    }
+}
+
+#[test]
+#[ignore = "needs a build of 617f1f0"]
+fn a_rolling_upgrade_under_load_loses_no_acknowledged_write() {
+    let (data, first) = (tempfile::tempdir().unwrap(), three_free_ports());
+    let start = |binary: &Path, port: u16| {
+        let (listen, join) = (format!("127.0.0.1:{port}"), format!("127.0.0.1:{}", first + 10_000));
+        let flags = ["--listen", &listen, "--join", &join];
+        serve(binary, &data.path().join(port.to_string()), &flags[..if port == first { 2 } else { 4 }])
+    };
+    let ports = [first, first + 1, first + 2];
+    let mut nodes = ports.map(|port| start(&released(), port));
+    until_well(&nodes.each_ref());
+    let (progress, is_over, long) = (ports.map(|_| AtomicUsize::new(0)), AtomicBool::new(false), "m".repeat(100_000));
+    let written = std::thread::scope(|scope| {
+        let (progress, is_over, over) = (&progress, &is_over, Over(&is_over));
+        let clients = [0, 1, 2].map(|at| scope.spawn(move || write_through(ports[at], &progress[at], is_over)));
+        let until_all_have_written = |nodes: &[Process; 3]| {
+            for (node, count) in nodes.iter().zip(progress) {
+                let mut client = node.client();
+                client.until("DOT.LAYOUT SHOW", |shown| shown.matches("alive\n1").count() == 3);
+                let wanted = count.load(Relaxed) + 30;
+                client.until("PING", |_| count.load(Relaxed) >= wanted);
+            }
+        };
+        for at in 0..3 {
+            until_all_have_written(&nodes);
+            if at > 0 {
+                let reply = nodes[0].client().call(&["SADD", "long", &long]);
+                assert!(reply.ends_with("upgrade it first"), "{reply}");
+                let backup = data.path().join("backup");
+                let why = refused(&dotted(&[
+                    "backup",
+                    backup.to_str().unwrap(),
+                    "--node",
+                    &nodes[0].address,
+                    "--matching",
+                    "count:*",
+                ]));
+                assert!(backup.exists() && why.contains("--accept-losses"), "{why}");
+            }
+            stop(&mut nodes[at]);
+            nodes[at] = start(Path::new(env!("CARGO_BIN_EXE_dotted")), ports[at]);
+        }
+        until_all_have_written(&nodes);
+        drop(over);
+        clients.map(|client| client.join().unwrap())
+    });
+    until_well(&nodes.each_ref());
+    for mut client in nodes.each_ref().map(Process::client) {
+        for (port, (acknowledged, tried)) in ports.iter().zip(&written) {
+            let keys: Vec<String> = acknowledged.iter().map(|n| format!("key:{port}:{n}")).collect();
+            for read in [
+                format!("MGET {}", keys.join(" ")),
+                format!("SMEMBERS set:{port}"),
+                format!("LRANGE list:{port} 0 -1"),
+                format!("HKEYS hash:{port}"),
+            ] {
+                let found: Vec<usize> = client.run(&read).lines().filter_map(|line| line.parse().ok()).collect();
+                assert!(acknowledged.iter().all(|n| found.iter().filter(|it| *it == n).count() == 1), "{read:.30}");
+            }
+            let count: usize = client.run(&format!("GET count:{port}")).parse().unwrap();
+            assert!((acknowledged.len()..=*tried).contains(&count), "{count} of {} to {tried}", acknowledged.len());
+        }
+    }
+    assert_eq!(nodes[0].client().call(&["SADD", "long", &long]), "1");
+}

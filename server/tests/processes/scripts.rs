@@ -1,0 +1,125 @@
+//! Scripts in transactions, and scripts that are stopped at a limit.
+
+use crate::support::{Client, in_memory, three_nodes};
+
+const INCREMENT: &str = "return redis.call('incr', KEYS[1])";
+
+fn eval(client: &mut Client, script: &str) -> String {
+    client.call(&["EVAL", script, "1", "k"])
+}
+
+#[test]
+fn a_transaction_uses_the_script_cache_of_the_node_asked_in_the_order_of_its_commands() {
+    let data = tempfile::tempdir().unwrap();
+    let sha = server::scripts::sha1_hex(INCREMENT.as_bytes());
+    let unknown = "NOSCRIPT No matching script. Please use EVAL.";
+    for (at, node) in three_nodes(data.path()).iter().enumerate() {
+        let mut client = node.client();
+        // The same key from each node: one of them is its coordinator.
+        for other in ["{k}2", "in another slot"] {
+            client.call(&["DEL", "k", other]);
+            let replies = client.transaction(&[
+                vec!["SCRIPT", "FLUSH"],
+                vec!["EVALSHA", &sha, "1", "k"],
+                vec!["EVAL", INCREMENT, "1", "k"],
+                vec!["EVALSHA", &sha, "1", "k"],
+                vec!["EVALSHA", &sha, "1", other],
+                vec!["SCRIPT", "FLUSH"],
+                vec!["SCRIPT", "EXISTS", &sha],
+                vec!["SCRIPT", "LOAD", INCREMENT],
+                vec!["EVALSHA", &sha, "1", "k"],
+            ]);
+            assert_eq!(replies, format!("OK\n{unknown}\n1\n2\n1\nOK\n0\n{sha}\n3"), "node {at}");
+            assert_eq!(client.call(&["EVALSHA", &sha, "1", "k"]), "4");
+        }
+    }
+}
+
+#[test]
+fn a_stopped_script_changes_nothing_on_any_replica_and_publishes_nothing() {
+    let data = tempfile::tempdir().unwrap();
+    let nodes = three_nodes(data.path());
+    nodes.iter().for_each(|node| assert_eq!(node.client().run("CONFIG SET lua-time-limit 200"), "OK"));
+    let (mut client, mut subscriber) = (nodes[0].client(), nodes[0].client());
+    subscriber.run("SUBSCRIBE jobs");
+    client.run("SET k 100");
+    client.run("ZADD {k}z 1 a");
+    let writes = "redis.call('decrby', 'k', 10) redis.call('zadd', '{k}z', 0, 'b') redis.call('rpush', '{k}l', 'x') \
+        redis.call('publish', 'jobs', 'rolled back')";
+    for stop in ["while true do end", "pcall(function() while true do end end)", "pcall(string.rep, 'x', 1e9)"] {
+        let script = format!("{writes} {stop} return 1");
+        let alone = eval(&mut client, &script);
+        assert!(alone.starts_with("ERR ") && alone.contains("nothing was changed"), "{alone}");
+        let within = client.transaction(&[vec!["INCR", "k"], vec!["EVAL", &script, "1", "k"]]);
+        assert!(within.starts_with("EXECABORT ") && within.contains("nothing was changed"), "{within}");
+    }
+    for node in &nodes {
+        let shown =
+            ["GET k", "ZRANGE {k}z 0 -1", "EXISTS {k}l"].map(|it| node.client().run(&format!("DOT.WITH R 3 {it}")));
+        assert_eq!(shown, ["100", "a", "0"]);
+    }
+    // An error of the script's own keeps the writes before it, as in Redis.
+    let raised = eval(&mut client, "redis.call('incr', 'k') redis.call('publish', 'jobs', 'kept') error('mine')");
+    assert!(raised.contains("mine") && !raised.contains("nothing was changed"), "{raised}");
+    assert_eq!(client.run("DOT.WITH R 3 GET k"), "101");
+    assert_eq!(subscriber.receive_text(), "message\njobs\nkept");
+}
+
+/// Each of these would run for minutes, or allocate gigabytes, inside one library function.
+#[test]
+fn library_functions_obey_the_limits_of_time_and_memory() {
+    let node = in_memory(&["--lua-time-limit", "300"]);
+    let mut client = node.client();
+    // Only the powers of two are set, and the length is half a billion.
+    let powers: Vec<String> = (0..=29).map(|power| format!("[{}] = 1", 1_u32 << power)).collect();
+    let sparse = format!("local t = {{{}}} assert(#t > 5e8)", powers.join(", "));
+    let long = "local s = string.rep('x', 1e7)";
+    for script in [
+        "table.insert({}, -2000000000, 1)".to_owned(),
+        "table.insert({}, '-2000000000', 1)".to_owned(),
+        format!("{sparse} table.insert(t, 1, 1)"),
+        format!("{sparse} table.remove(t, 1)"),
+        format!("{sparse} table.sort(t, rawequal)"),
+        format!("{sparse} table.foreachi(t, math.randomseed)"),
+        format!(
+            "{long} local a, b, t = s .. 'a', s .. 'b', {{}} for i = 1, 1e5 do t[i] = i % 2 == 0 and a or b end table.sort(t)"
+        ),
+        format!("{long} while true do local u = s:upper() end"),
+        format!("{long} return s:gsub('^.*', string.rep('%0', 1000))"),
+        "return cjson.decode('[' .. string.rep('1,', 1e7) .. '1]')".to_owned(),
+        "return #cjson.encode(string.rep('\\0', 3e7))".to_owned(),
+        format!("{long} local t, n = {{}}, {{big_number = s}} for i = 1, 1000 do t[i] = n end return t"),
+    ] {
+        let reply = eval(&mut client, &script);
+        assert!(reply.contains("it was stopped, and nothing was changed"), "{script}: {reply:.300}");
+    }
+    assert!(node.peak_mib() < 600, "{} MiB", node.peak_mib());
+}
+
+#[test]
+fn table_functions_give_the_results_of_lua() {
+    let node = in_memory(&[]);
+    let script = "local t = {} for i = 1, 10000 do t[i] = i end
+        table.insert(t, 2, 'a') table.insert(t, 'z') table.insert(t, 0, 'o')
+        local removed, short = table.remove(t, 4), {3, 1, 2}
+        table.sort(short) table.insert(short, 1, table.remove(short))
+        return {t[0], t[1] or 'none', t[2], t[3], t[4], removed, t[#t], table.concat(short)}";
+    assert_eq!(eval(&mut node.client(), script), "o\nnone\n1\na\n3\n2\nz\n312");
+}
+
+#[test]
+fn commands_in_a_script_obey_the_limits_of_values_and_keys() {
+    let node = in_memory(&["--max-value-bytes", "1000"]);
+    let mut client = node.client();
+    for command in
+        ["'rpush', 'k', v", "'hsetnx', 'k', 'f', v", "'setex', 'k', 9, v", "'getset', 'k', v", "'publish', 'c', v"]
+    {
+        let reply = eval(&mut client, &format!("local v = string.rep('v', 1001) return redis.call({command})"));
+        assert!(reply.contains("over the limit of 1000"), "{command}: {reply}");
+    }
+    client.run("CONFIG SET max-value-bytes 1mb");
+    let reply = eval(&mut client, "return redis.call('rpush', '{k}' .. string.rep('k', 70000), 'v')");
+    assert!(reply.contains("over the limit of 16384"), "{reply}");
+    assert_eq!(client.run("DBSIZE"), "0");
+    assert_eq!(client.run("CONFIG GET lua-time-limit"), "lua-time-limit\n5000");
+}

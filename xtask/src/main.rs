@@ -1,0 +1,69 @@
+//! The project's chores. Run them with `cargo xtask`.
+
+mod shell;
+mod tools;
+
+use std::process::ExitCode;
+
+use shell::{Outcome, command, run};
+
+const USAGE: &str = "usage: cargo xtask TASK
+
+  lint           check the format, the lints and the documentation
+  install        install what lint and long need
+  long [FILTER]  run the long tier of tests, or those of its #[ignore] tests whose names contain FILTER";
+
+/// The simulator's runs: about a thousand seeds of 60 virtual seconds, and a hundred near the limits of lengths.
+const SIMULATIONS: [&str; 8] = [
+    "--seeds 184 --seconds 60 --nodes 5",
+    "--seeds 184 --seconds 60 --join",
+    "--seeds 184 --seconds 60 --rot",
+    "--seeds 184 --seconds 60 --copies",
+    "--seeds 184 --seconds 60 --nodes 5 --upgrades",
+    "--seeds 80 --seconds 60 --nodes 5 --layouts",
+    "--seeds 60 --nodes 4 --join --automatic",
+    "--seeds 100 --limits --calm 30",
+];
+
+/// The flags of the quick tier, so that nothing is built twice.
+const TEST: &str = "cargo test --workspace --all-features --no-fail-fast --tests --";
+
+fn main() -> ExitCode {
+    let arguments: Vec<String> = std::env::args().skip(1).collect();
+    let outcome = match arguments.iter().map(String::as_str).collect::<Vec<_>>()[..] {
+        ["lint"] => lint(),
+        ["install"] => tools::install_linters().and_then(|()| tools::install_for_tests()),
+        ["long"] => long(),
+        ["long", filter] if !filter.starts_with('-') => ignored_tests(filter),
+        _ => Err(USAGE.into()),
+    };
+    outcome.inspect_err(|why| eprintln!("{why}")).map_or(ExitCode::FAILURE, |()| ExitCode::SUCCESS)
+}
+
+fn lint() -> Outcome {
+    tools::install_linters()?;
+    run(&mut command("cargo fmt --all --check"))?;
+    run(&mut command("cargo clippy --workspace --all-targets --all-features -- -D warnings"))?;
+    run(&mut command("cargo check -p causal --no-default-features"))?;
+    run(&mut command("cargo build --manifest-path causal/tests/no_std/Cargo.toml --target-dir target/no_std"))?;
+    run(command("cargo doc --workspace --no-deps --all-features").env("RUSTDOCFLAGS", "-D warnings"))?;
+    run(&mut command("python3 causal/format/reference.py --check"))?;
+    run(&mut command("eslint --max-warnings 0 --config xtask/eslint.config.js ."))?;
+    run(&mut command("rubocop --lint --disable-pending-cops server/tests"))
+}
+
+fn ignored_tests(filter: &str) -> Outcome {
+    tools::install_for_tests()?;
+    run(command(TEST).args(["--ignored", filter]).env("DOTTED_RELEASED", tools::released_binary()))
+}
+
+fn long() -> Outcome {
+    ignored_tests("")?;
+    // The quick tier runs these too, for a shorter time.
+    run(command(TEST)
+        .args(["mutated_bytes_are_refused", "no_flipped_bit"])
+        .env("DOTTED_FUZZ_SECONDS", "30")
+        .env("DOTTED_FLIPS", "1000"))?;
+    let simulate = "cargo run --quiet --release -p dotted-tests --bin simulate --";
+    SIMULATIONS.iter().try_for_each(|flags| run(&mut command(&format!("{simulate} {flags}"))))
+}

@@ -1,0 +1,77 @@
+//! Installs the programs that lints and long tests need. What is there already is left alone; what cannot be had is an
+//! error.
+
+use std::path::PathBuf;
+
+use crate::shell::{Outcome, command, in_root, run, succeeds};
+
+/// The commit whose data and nodes every later one must work with.
+const RELEASE: &str = "617f1f0";
+
+/// Installs the linters of the scripts.
+pub(crate) fn install_linters() -> Outcome {
+    apt(&[("python3 --version", "python3"), ("npm --version", "npm"), ("rubocop --version", "rubocop")])?;
+    npm(&["eslint", "@eslint/js", "globals"])
+}
+
+/// Installs what the `#[ignore]` tests need, and builds the released commit.
+pub(crate) fn install_for_tests() -> Outcome {
+    apt(&[
+        ("redis-server --version", "redis-server"),
+        ("chromium --version", "chromium"),
+        ("ruby -rsidekiq -e0", "ruby-sidekiq"),
+        ("npm --version", "npm"),
+        ("python3 -m ensurepip --version", "python3-venv"),
+    ])?;
+    npm(&["ioredis", "redis", "bull", "bullmq"])?;
+    if !in_root("target/tools/python").exists() {
+        run(&mut command("python3 -m venv target/tools/python"))?;
+    }
+    run(&mut command("pip install --quiet redis celery rq dramatiq huey limits schemathesis playwright"))?;
+    if !succeeds("valkey-server --version") {
+        run(command("micromamba create --quiet --yes --channel conda-forge valkey-server>=9 --prefix")
+            .arg(in_root("target/tools/valkey")))
+        .map_err(|why| format!("{why}\nInstall micromamba, or put valkey-server 9 on the PATH."))?;
+    }
+    build_release()
+}
+
+/// Installs the Debian packages whose probe fails.
+fn apt(probes: &[(&str, &str)]) -> Outcome {
+    let missing: Vec<&str> = probes.iter().filter(|(probe, _)| !succeeds(probe)).map(|(_, package)| *package).collect();
+    if missing.is_empty() {
+        return Ok(());
+    }
+    run(&mut command("apt-get update -qq"))
+        .and_then(|()| run(command("apt-get install -y -qq --no-install-recommends").args(&missing)))
+        .map_err(|why| format!("{why}\nInstall these as root, then run this again: {}", missing.join(" ")).into())
+}
+
+fn npm(packages: &[&str]) -> Outcome {
+    if packages.iter().all(|package| in_root("target/tools/node_modules").join(package).exists()) {
+        return Ok(());
+    }
+    std::fs::create_dir_all(in_root("target/tools"))?;
+    run(command("npm install --silent --no-audit --no-fund --prefix target/tools").args(packages))
+}
+
+/// The binary of the released commit.
+pub(crate) fn released_binary() -> PathBuf {
+    in_root("target/tools").join(format!("dotted-{RELEASE}"))
+}
+
+/// Builds the released commit, without optimization: it runs for seconds.
+fn build_release() -> Outcome {
+    if released_binary().exists() {
+        return Ok(());
+    }
+    let source = in_root("target/tools/released");
+    std::fs::create_dir_all(&source)?;
+    run(command("git archive --output target/tools/released/source.tar").arg(RELEASE))?;
+    run(command("tar -xf source.tar").current_dir(&source))?;
+    let settings = [("OPT_LEVEL", "0"), ("LTO", "off"), ("DEBUG", "false"), ("CODEGEN_UNITS", "4")];
+    let settings = settings.map(|(name, value)| (format!("CARGO_PROFILE_RELEASE_{name}"), value));
+    run(command("cargo build --quiet --release --locked --target-dir target").envs(settings).current_dir(&source))?;
+    std::fs::rename(source.join("target/release/dotted"), released_binary())?;
+    Ok(std::fs::remove_dir_all(source)?)
+}
