@@ -47,11 +47,6 @@ struct Code {
     code: String,
 }
 
-/// Escapes a label's value as OpenMetrics asks: the encoder writes it as it is.
-fn label_value(text: &str) -> String {
-    text.replace('\\', "\\\\").replace('"', "\\\"").replace('\n', "\\n")
-}
-
 /// The node's figures, in the text format of OpenMetrics.
 #[must_use]
 pub fn render(node: &Node, keys: Option<i64>, lacks: &[Lack]) -> String {
@@ -106,7 +101,7 @@ pub fn render(node: &Node, keys: Option<i64>, lacks: &[Lack]) -> String {
     registry.register("partitions", "Partitions of this node", partitions);
     let missing = Family::<Between, Gauge>::default();
     for lack in lacks {
-        let between = |missing| Between { peer: label_value(&lack.node), missing };
+        let between = |missing| Between { peer: lack.node.clone(), missing };
         missing.get_or_create(&between("there")).set(lack.there);
         missing.get_or_create(&between("here")).set(lack.here);
     }

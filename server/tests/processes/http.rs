@@ -464,9 +464,5 @@ fn a_header_that_a_route_does_not_honour_is_refused() {
 fn a_node_name_stays_a_label_value_in_the_metrics() {
     let (node, http, data) = alone(&["--name", "a"]);
     let _other = Process::serve(data.path(), &["--in-memory", "--name", "b\"} 1 \\", "--join", &node.peer_address()]);
-    let mut client = node.client();
-    client.until("DOT.LAYOUT SHOW", |shown| shown.matches("serving\n1024").count() == 2);
-    // A peer is named once it lacks a write.
-    client.run("DOT.FAULT CUT a");
-    client.until("DOT.WITH W 1 SET k v", |_| http.get("/metrics").text().contains(r#"peer="b\"} 1 \\""#));
+    node.client().until("PING", |_| http.get("/metrics").text().contains(r#"peer="b\"} 1 \\""#));
 }

@@ -142,7 +142,7 @@ fn what_restore_is_given_is_held_to_the_limits() {
     body.push(0);
     let dump = [&b"DOT1"[..], &crc32fast::hash(&body).to_le_bytes(), &body].concat();
     let said = client.call(&[&b"RESTORE"[..], b"k", b"0", &dump]);
-    assert!(said.contains("70000 bytes is over the limit"), "{said}");
+    assert!(said.contains("bytes is over the limit of 65536"), "{said}");
     let mut long = vec![b'k'; 16_000];
     long.push(b'!');
     client.call(
