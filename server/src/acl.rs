@@ -162,9 +162,13 @@ impl Acl {
     }
 
     /// Reads the file again; says who is gone, or is another now.
-    pub(crate) fn load(&self) -> Result<Vec<String>, String> {
+    pub(crate) fn load(&self, may_open: bool) -> Result<Vec<String>, String> {
         let path = self.file.as_ref().ok_or(NO_FILE)?;
-        self.take_file(file::read(path)?, path)
+        let read = file::read(path)?;
+        if !may_open && !self.is_open() && read.get(DEFAULT).unwrap_or(&self.without_file).is_open() {
+            return Err("the file would let clients in without a password: use ACL LOAD if that is meant".to_owned());
+        }
+        self.take_file(read, path)
     }
 
     /// Applies the users of the file, unless that would undo `--requirepass`. Warns if it leaves the node open.

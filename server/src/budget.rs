@@ -7,13 +7,18 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
 
-use replica::{Answer, Failure, Request};
+use replica::{Answer, Failure, Operation, Request};
 use tokio::sync::oneshot;
 
 use crate::node::Node;
+use crate::procedures::only_adds;
 use crate::resp::Reply;
 use crate::seen::{AT_ONCE, Seen};
 use crate::worker::{ToWorker, worker_of};
+
+/// How many writes with replies of any size one command has in flight. Their replies are never dropped, so this bounds
+/// how far they exceed the budget.
+const CALLS_AT_ONCE: usize = 8;
 
 /// What one command has left of its memory budget.
 #[derive(Debug)]
@@ -55,19 +60,12 @@ impl Budget {
         if self.is_spent() { Err(Reply::error(too_much(self.limit as u64))) } else { Ok(()) }
     }
 
-    /// Charges an answer. One that does not fit is dropped and replaced by a failure.
+    /// Charges an answer. That of a read is dropped and replaced by a failure if it does not fit.
     pub(crate) fn admit(&self, answer: Answer) -> Answer {
-        let (bytes, was_spent) = (answer.size_bytes(), self.is_spent());
+        let bytes = answer.size_bytes();
         self.spent.fetch_add(bytes, Relaxed);
         match answer {
-            // Its reply may hold popped elements, so it is kept whenever there was any room.
-            Answer::Written(_) if was_spent && bytes > 0 => {
-                let why = format!(
-                    "ERR the command was executed, but its reply was dropped: it is over the limit of {} bytes (CONFIG SET command-memory-bytes)",
-                    self.limit
-                );
-                Answer::Failed(Failure::Application(why.into()))
-            }
+            // It was executed, and its reply may hold popped elements.
             Answer::Written(_) => {
                 self.has_written.store(true, Relaxed);
                 answer
@@ -98,8 +96,8 @@ impl Budget {
         parts.map(|part| self.charge(size_bytes(&part)).map(|()| part)).collect()
     }
 
-    /// Sends one round of a command's requests from outside a worker's turn, [`AT_ONCE`] at a time. Gives the answers,
-    /// and the budget for the next round.
+    /// Sends one round of a command's requests from outside a worker's turn, [some at a time](window). Gives the
+    /// answers, and the budget for the next round.
     pub(crate) async fn ask_all(self, seen: Option<&Seen>, node: &Node, requests: Vec<Request>) -> (Vec<Answer>, Self) {
         let budget = Arc::new(self);
         let ask = |mut request: Request| {
@@ -109,9 +107,10 @@ impl Budget {
             node.tell(worker_of(partition, node.workers()), message);
             (partition, answer)
         };
+        let window = window(&requests);
         let (mut answers, mut requests) = (Vec::with_capacity(requests.len()), requests.into_iter());
         while requests.len() > 0 {
-            let asked: Vec<_> = requests.by_ref().take(AT_ONCE).map(ask).collect();
+            let asked: Vec<_> = requests.by_ref().take(window).map(ask).collect();
             for (partition, answer) in asked {
                 // A worker ends only with the process.
                 let answer = answer.await.unwrap_or(Answer::Failed(Failure::NotAnOwner));
@@ -121,6 +120,12 @@ impl Budget {
         }
         (answers, budget.next_round())
     }
+}
+
+/// How many of these requests are sent before their answers are awaited.
+pub(crate) fn window(requests: &[Request]) -> usize {
+    let may_say_much = |request: &Request| matches!(&request.operation, Operation::Write(write) if !only_adds(write));
+    if requests.len() > CALLS_AT_ONCE && requests.iter().any(may_say_much) { CALLS_AT_ONCE } else { AT_ONCE }
 }
 
 /// The value of `command-memory-bytes`.
@@ -165,11 +170,10 @@ mod tests {
     }
 
     #[test]
-    fn the_reply_of_a_write_is_kept_while_there_is_room_and_never_reported_as_unexecuted() {
+    fn the_reply_of_a_write_is_never_dropped() {
         let budget = Budget::new(100);
         assert_eq!(budget.admit(written(150)), written(150));
         assert_eq!(budget.finish(Reply::bulk(vec![0; 150])), Reply::bulk(vec![0; 150]));
-        let Answer::Failed(Failure::Application(why)) = budget.admit(written(1)) else { panic!("it is dropped") };
-        assert!(why.0.starts_with(b"ERR the command was executed"));
+        assert_eq!(budget.admit(written(1)), written(1));
     }
 }

@@ -10,14 +10,14 @@ use std::time::{Duration, Instant};
 use replica::{Answer, Failure, Operation, PartitionId, Request, Write};
 use smallvec::SmallVec;
 
-use crate::budget::Budget;
+use crate::budget::{self, Budget};
 use crate::clients::Client;
 use crate::connection::{Outbox, SlotId};
 use crate::crowd::Turn;
 use crate::latency::Family;
 use crate::node::Node;
 use crate::resp::{Protocol, Reply};
-use crate::seen::{AT_ONCE, Seen};
+use crate::seen::Seen;
 use crate::worker::WorkerRef;
 
 /// What a command does next.
@@ -250,7 +250,7 @@ impl Gather {
                 Self::go_on(finish(Vec::new(), node), begun, budget, node, worker);
             }
             // What follows on the connection waits for it. Begun is begun, should the client go meanwhile.
-            Step::Ask(requests, finish) if requests.len() > AT_ONCE => {
+            Step::Ask(requests, finish) if requests.len() > budget::window(&requests) => {
                 let (outbox, slot, protocol) = (Rc::clone(&begun.outbox), begun.slot, begun.protocol);
                 let node = Arc::clone(node);
                 let all = tokio::task::spawn_local(async move {

@@ -118,7 +118,7 @@ fn delete_users(arguments: &Arguments<'_>, session: &mut Session, node: &Node) -
 }
 
 fn load(session: &mut Session, node: &Node) -> Reply {
-    load_for(session, node).map_or_else(|why| Reply::error(format!("ERR {why}")), |()| Reply::ok())
+    load_for(session, node, true).map_or_else(|why| Reply::error(format!("ERR {why}")), |()| Reply::ok())
 }
 
 /// Reads the ACL file again, as `ACL LOAD` does, and disconnects the users that it changes.
@@ -126,12 +126,12 @@ fn load(session: &mut Session, node: &Node) -> Reply {
 /// # Errors
 /// What is wrong with the file; the users stay as they were.
 pub(crate) fn reload(node: &Node) -> Result<(), String> {
-    load_for(&mut Session::without_connection(), node)
+    load_for(&mut Session::without_connection(), node, false)
 }
 
-fn load_for(session: &mut Session, node: &Node) -> Result<(), String> {
+fn load_for(session: &mut Session, node: &Node, may_open: bool) -> Result<(), String> {
     // Connections of the default user stay, as in Redis.
-    let named: Vec<String> = node.acl.load()?.into_iter().filter(|name| name != "default").collect();
+    let named: Vec<String> = node.acl.load(may_open)?.into_iter().filter(|name| name != "default").collect();
     end_those_of(&named, session, node);
     Ok(())
 }

@@ -108,7 +108,10 @@ fn import_from(address: &Address, options: &ImportOptions) -> Result<(), Error> 
     let mut outcome = copy(&mut from, options.matching.as_deref(), &mut to)?;
     note_other_sources(&mut from, address, matches!(options.from, Origin::Files(_)), &mut outcome.losses);
     let taken = to.finish(&mut outcome, "imported");
-    taken.and(outcome.losses.report(options.accept_losses))
+    let is_accepted = |why: &Error| options.accept_losses && matches!(why, Error::NotAllTaken { .. });
+    taken
+        .or_else(|why| if is_accepted(&why) { Ok(()) } else { Err(why) })
+        .and(outcome.losses.report(options.accept_losses))
 }
 
 /// Records the databases and the cluster nodes whose keys a copy from this address does not reach.

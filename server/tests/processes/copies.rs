@@ -225,3 +225,19 @@ fn an_import_converts_what_it_can_and_names_every_loss() {
     assert!(to.run("PFCOUNT native dense").contains("different hash functions"));
     assert!(to.run("PFMERGE native dense").contains("different hash functions"));
 }
+
+#[test]
+fn an_import_names_every_refused_key_and_leaves_an_existing_empty_stream() {
+    let (source, target) = (in_memory(&[]), in_memory(&["--max-value-bytes", "65536"]));
+    let (mut from, mut to) = (source.client(), target.client());
+    for key in ["long1", "long2"] {
+        from.call(&["SET", key, &"v".repeat(70_000)]);
+    }
+    from.run("XGROUP CREATE jobs theirs $ MKSTREAM");
+    to.run("XGROUP CREATE jobs mine $ MKSTREAM");
+    let import = ["import", &source.address, "--node", &target.address, "--accept-losses"];
+    let why = refused(&dotted(&import[..4]));
+    assert!(why.contains("long1") && why.contains("long2"), "{why}");
+    said(&dotted(&import));
+    assert!(!to.run("XINFO GROUPS jobs").contains("theirs"));
+}

@@ -60,7 +60,7 @@ fn assert_bounded(nodes: &[Process]) {
     // One batch for each slot, each of which is within the budget.
     let large = |n: usize| ["EVAL", "return string.rep('x', 4e6)", "1", &n.to_string()].map(str::to_owned).to_vec();
     let reply = client.transaction(&(0..250).map(large).collect::<Vec<_>>());
-    assert!(reply.len() < 20_000_000 && reply.contains("command-memory-bytes"), "{} bytes", reply.len());
+    assert!(reply.len() < 50_000_000 && reply.contains("command-memory-bytes"), "{} bytes", reply.len());
 
     let unchanged = ["LLEN {k}l", "EXISTS {k}1", "XPENDING {k}long g - + 1"].map(|it| client.run(it));
     assert_eq!(unchanged, ["10", "0", ""]);
@@ -103,4 +103,24 @@ fn keys_holds_only_the_names_that_match() {
     (0..200).for_each(|n| drop(client.call(&["SET", &format!("{n}:{}", "k".repeat(10_000)), "v"])));
     assert_eq!(client.run("KEYS 1?:*").lines().count(), 10);
     assert!(client.run("KEYS *").contains("more than 1048576 bytes"));
+}
+
+#[test]
+fn what_was_popped_or_delivered_is_in_the_reply() {
+    let data = tempfile::tempdir().unwrap();
+    let node = Process::serve(data.path(), &["--command-memory-bytes", BUDGET]);
+    let (mut client, value) = (node.client(), "v".repeat(1 << 20));
+    for n in 0..40 {
+        client.call(&["RPUSH", &format!("l{n}"), &value]);
+        client.call(&["XADD", &format!("s{n}"), "1-1", "f", &value]);
+        client.run(&format!("XGROUP CREATE s{n} g 0"));
+    }
+    let values_in = |reply: String| reply.lines().filter(|line| *line == value).count();
+    let pops: Vec<_> = (0..40).map(|n| vec!["LPOP".to_owned(), format!("l{n}")]).collect();
+    let read = repeated("XREADGROUP GROUP g c NOACK STREAMS", |n| format!("s{n}"), 40);
+    let read = [read, vec![">".to_owned(); 40]].concat();
+    let popped: Vec<usize> = (0..8).map(|_| values_in(client.transaction(&pops))).collect();
+    let delivered: usize = (0..8).map(|_| values_in(client.call(&read))).sum();
+    assert!(popped[0] < 40);
+    assert_eq!((popped.iter().sum::<usize>(), delivered), (40, 40));
 }

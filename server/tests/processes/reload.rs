@@ -19,6 +19,9 @@ fn an_acl_file_is_read_with_any_line_ends_and_one_that_leaves_the_node_open_is_w
         assert_eq!([client.run("PING"), client.run("AUTH secret")], ["NOAUTH Authentication required.", "OK"]);
         assert!(!node.log().contains(OPEN));
         std::fs::write(&file, "").unwrap();
+        node.signal("HUP");
+        node.until_logged("would let clients in without a password");
+        assert_eq!(node.client().run("PING"), "NOAUTH Authentication required.");
         assert_eq!(client.run("ACL LOAD"), "OK");
         node.until_logged(OPEN);
     }

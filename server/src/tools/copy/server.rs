@@ -131,6 +131,7 @@ impl ToServer {
         outcome.copied -= self.refused.len() as u64;
         outcome.tell(what);
         let keys = self.refused.len();
+        self.refused.iter().for_each(|key| outcome.losses.add("keys that the target refused", shown(key)));
         let of_keys = self.first_refused.map(|(key, why)| Error::NotAllTaken { keys, key, why });
         of_keys.or(self.undecided).map_or(Ok(()), Err)
     }
@@ -152,6 +153,11 @@ impl Sink for ToServer {
         let mut comes = Vec::with_capacity(keys.len());
         for (command, answer) in exists.iter().zip(self.client.ask_each(&exists)?) {
             comes.push(!is_there(&self.note(command, answer)?));
+        }
+        // EXISTS does not count a stream that has groups but no entries.
+        let groups: Vec<Words> = keys.iter().map(|key| words([&b"XINFO"[..], b"GROUPS", key])).collect();
+        for (comes, groups) in comes.iter_mut().zip(self.client.ask_each(&groups)?) {
+            *comes &= items(&groups).is_empty();
         }
         let there: Vec<usize> = (0..keys.len()).filter(|at| !comes[*at]).collect();
         let parts: Vec<Words> = there.iter().map(|at| words([&b"SISMEMBER"[..], UNFINISHED, keys[*at]])).collect();
