@@ -68,6 +68,7 @@ pub mod reading;
 mod register;
 mod replica;
 mod rope;
+pub mod rules;
 mod seq;
 #[cfg(feature = "serde")]
 mod serde_form;

@@ -4,10 +4,13 @@
 //! answer.
 
 use std::borrow::Cow;
+use std::cmp::Reverse;
 
 use causal::{Actor, Dot, DotFun};
 
-use crate::{Content, Decimal, Entry, Hlc, Tallies};
+use crate::rules::Label;
+use crate::rules::number::{self, Increments};
+use crate::{Content, Entry, Hlc, Tallies};
 
 /// The live dots of one cell.
 pub type Cell<A> = DotFun<A, Entry<A>>;
@@ -42,33 +45,57 @@ pub fn tallies<A: Actor>(cell: &Cell<A>) -> Tallies<A> {
     Tallies::new(live, cell.iter().flat_map(|(_, entry)| entry.content.seen()))
 }
 
-/// The concurrent values, the deterministic winner first: greatest clock, then greatest dot. Equal values are
-/// shown once. Increments add to every value that is a number; without any value they are one of their own. O(n log n).
+/// The concurrent values, the deterministic winner first. Equal values are shown once. O(n log n).
+///
+/// The later value wins: by clock, then by dot. One labelled [`Label::Greatest`] or [`Label::Least`] comes last if another
+/// with its label beats it. Increments add to every [base](number::is_base), and without one they are a value of their own.
+/// A [blind](Label::Blind) value stands before what was last written or incremented earlier than it.
 #[must_use]
 pub fn siblings<A: Actor>(cell: &Cell<A>) -> Vec<Sibling<'_, A>> {
-    let tallies = tallies(cell);
-    let mut found: Vec<Sibling<'_, A>> = cell
-        .iter()
-        .filter_map(|(dot, entry)| match &entry.content {
-            Content::Value { bytes, .. } => Some(Sibling { value: Cow::Borrowed(bytes), dot, at: entry.at }),
-            _ => None,
-        })
-        .collect();
-    found.sort_by(|x, y| (y.at, y.dot).cmp(&(x.at, x.dot)));
-    if !tallies.is_empty() {
-        let increments = tallies.value();
-        for sibling in &mut found {
-            if let Some(number) = Decimal::canonical(&sibling.value) {
-                let sum = Decimal::saturating(number.units() + increments.units());
-                sibling.value = Cow::Owned(sum.to_string().into_bytes());
-            }
-        }
-        if found.is_empty() {
-            found.extend(latest_tally(cell, increments));
-        }
+    let sibling = |(dot, entry)| Some(Sibling { value: Cow::Borrowed(number::value(dot, entry)?), dot, at: entry.at });
+    let mut found: Vec<Sibling<'_, A>> = cell.iter().filter_map(sibling).collect();
+    if found.len() == cell.len() && found.len() < 2 {
+        return found;
     }
-    drop_repeated(&mut found);
-    found
+    let has = |sibling: &Sibling<'_, A>, label: Label<A>| {
+        cell.get(sibling.dot).is_some_and(|it| label.is_on(sibling.dot, it))
+    };
+    let numbers =
+        |label: Label<A>| found.iter().filter(move |it| has(it, label.clone())).filter_map(|it| parse_float(&it.value));
+    let (greatest, least) = (numbers(Label::Greatest).reduce(f64::max), numbers(Label::Least).reduce(f64::min));
+    let is_beaten = |it: &Sibling<'_, A>| {
+        (has(it, Label::Greatest) && parse_float(&it.value) < greatest)
+            || (has(it, Label::Least) && parse_float(&it.value) > least)
+    };
+    found.sort_by_cached_key(|it| (is_beaten(it), Reverse((it.at, it.dot))));
+    let (blind, sighted): (Vec<_>, Vec<_>) = found.into_iter().partition(|it| has(it, Label::Blind));
+    let (mut all, mut blind) = (Vec::with_capacity(cell.len()), blind.into_iter().peekable());
+    for (changed_at, sibling) in counted(cell, sighted) {
+        all.extend(std::iter::from_fn(|| blind.next_if(|blind| blind.at > changed_at)));
+        all.push(sibling);
+    }
+    all.extend(blind);
+    drop_repeated(&mut all);
+    all
+}
+
+/// Adds the cell's increments to its values. Gives each with the time of its last change.
+fn counted<'c, A: Actor>(cell: &'c Cell<A>, values: Vec<Sibling<'c, A>>) -> Vec<(Hlc, Sibling<'c, A>)> {
+    let mut values: Vec<_> = values.into_iter().map(|value| (value.at, value)).collect();
+    let increments = cell.iter().filter(|(dot, entry)| number::is_increment(dot, entry));
+    let Some((at, dot)) = increments.map(|(dot, entry)| (entry.at, dot)).max() else { return values };
+    let (increments, mut has_base) = (Increments::of(cell), false);
+    for (changed_at, base) in values.iter_mut().filter(|(_, it)| number::parse(&it.value).is_some()) {
+        (*changed_at, base.value, has_base) = (at.max(base.at), Cow::Owned(increments.added_to(&base.value)), true);
+    }
+    if !has_base {
+        values.push((at, Sibling { value: Cow::Owned(increments.added_to(b"0")), dot, at }));
+    }
+    values
+}
+
+fn parse_float(text: &[u8]) -> Option<f64> {
+    std::str::from_utf8(text).ok()?.parse().ok()
 }
 
 /// Keeps the first of each value. O(n log n): whoever may write can make as many siblings as he likes.
@@ -84,12 +111,6 @@ fn drop_repeated<A>(siblings: &mut Vec<Sibling<'_, A>>) {
     }
     let mut is_first = is_first.into_iter();
     siblings.retain(|_| is_first.next().unwrap_or(true));
-}
-
-fn latest_tally<A: Actor>(cell: &Cell<A>, increments: Decimal) -> Option<Sibling<'_, A>> {
-    let counted = cell.iter().filter(|(_, entry)| matches!(entry.content, Content::Tally(_)));
-    let (dot, entry) = counted.max_by_key(|(dot, entry)| (entry.at, *dot))?;
-    Some(Sibling { value: Cow::Owned(increments.to_string().into_bytes()), dot, at: entry.at })
 }
 
 /// What a plain read shows: the winner among the siblings.
@@ -117,7 +138,7 @@ pub fn number<A: Actor>(cell: &Cell<A>) -> Option<f64> {
     let text = winner(cell)?;
     match parse_integer(&text) {
         Some(integer) => Some(integer as f64),
-        None => std::str::from_utf8(&text).ok()?.parse().ok(),
+        None => parse_float(&text),
     }
 }
 

@@ -67,7 +67,8 @@ impl<A: Actor> Tallies<A> {
     {
         let live = live.into_iter().map(|(dot, tally)| (dot.clone(), *tally)).collect();
         let mut view = Self { live, seen: Vec::new() };
-        seen.into_iter().for_each(|seen| view.see(seen));
+        // A mark that has seen no event is a label.
+        seen.into_iter().filter(|seen| seen.mark.upto > 0).for_each(|seen| view.see(seen));
         view
     }
 

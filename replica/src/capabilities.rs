@@ -56,6 +56,8 @@ impl Capabilities {
     pub const LONG_NAMES: Self = Self(32_768);
     /// It lists keys that have only notes, and writes siblings of any kind of cell: what a complete backup needs.
     pub const WHOLE_COPIES: Self = Self(65_536);
+    /// It merges entries as their [labels](crdt::rules::Label) say, and adds increments to any number.
+    pub const LABELS: Self = Self(131_072);
     /// Those of this program.
     pub const OURS: Self = Self(
         Self::READS_WITH_DIGEST.0
@@ -74,7 +76,8 @@ impl Capabilities {
             | Self::RELAYED.0
             | Self::FORMERS.0
             | Self::LONG_NAMES.0
-            | Self::WHOLE_COPIES.0,
+            | Self::WHOLE_COPIES.0
+            | Self::LABELS.0,
     );
 
     /// Does it have all of these?

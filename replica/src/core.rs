@@ -476,11 +476,11 @@ impl Core {
     fn on_tick(&mut self, step: &mut Step<'_>) {
         self.ticks += 1;
         // First of all: a round does not see what was changed in the same event before it.
-        let next = std::mem::take(&mut self.compared_next);
-        for number in 0..PARTITIONS {
-            if next.contains(&number) || u64::from(number) % TICKS_PER_ROUND == self.ticks % TICKS_PER_ROUND {
-                self.apart(step, |this, step| this.compare(step, number));
-            }
+        let mut next = std::mem::take(&mut self.compared_next);
+        let in_turn = ((self.ticks % TICKS_PER_ROUND) as u16..PARTITIONS).step_by(TICKS_PER_ROUND as usize);
+        next.extend(in_turn.filter(|number| self.partitions[usize::from(*number)].is_some()));
+        for number in next {
+            self.apart(step, |this, step| this.compare(step, number));
         }
         self.expire(step);
         self.resume_all(step);
@@ -615,7 +615,7 @@ impl Core {
             // The clock was set back. What is written now is not to be dated ahead until that time has come.
             self.hlc = HybridClock::new(MAX_DRIFT_MS);
         }
-        Moment { at: self.hlc.tick(now.wall_ms), wall_ms: now.wall_ms }
+        Moment { at: self.hlc.tick(now.wall_ms), wall_ms: now.wall_ms, is_blind: false, sweep: None }
     }
 
     /// Clock readings of others are followed, so that what is written next is later than what was seen; one that is

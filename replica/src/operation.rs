@@ -140,8 +140,7 @@ pub enum Write {
     /// Carries out a command of the application's own where the partition is coordinated; for
     /// [`Procedures`](crate::Procedures) to understand.
     Call(ByteString),
-    /// Adds to the number in a cell, which may have digits behind the point; it has to be written as [`Decimal`] writes
-    /// it.
+    /// Adds to the number in a cell, which may be any finite number.
     IncrementBy(CellId, Decimal),
 }
 
@@ -263,7 +262,12 @@ impl Read {
     /// something else, whatever part of it is read.)
     pub(crate) fn pick(&self, mut found: Found) -> Found {
         let (kind, places) = match self {
-            Read::All | Read::Cells(_) => return found,
+            Read::All => return found,
+            Read::Cells(asked) => {
+                let asked: std::collections::BTreeSet<&CellId> = asked.iter().collect();
+                found.cells.retain(|(id, _)| id.kind == CellKind::Deadline || asked.contains(id));
+                return found;
+            }
             Read::Summary | Read::Call(_) => {
                 found.cells.clear();
                 return found;
@@ -368,7 +372,7 @@ pub struct Found {
     pub kinds_present: u8,
     /// How many cells of each kind are present.
     pub counts: Counts,
-    /// When the key ends, in milliseconds since 1970.
+    /// When the key expires, in milliseconds since 1970; of a string with siblings, when the winner does.
     pub deadline_ms: Option<u64>,
     /// The cells that were asked for and have anything; the deadline's among them.
     pub cells: Vec<(CellId, CellState)>,
@@ -447,18 +451,6 @@ impl Found {
     pub fn of(&self, kind: CellKind) -> impl Iterator<Item = (&[u8], &CellState)> {
         let of_kind = self.cells.iter().filter(move |(id, state)| id.kind == kind && reading::is_present(&state.live));
         of_kind.map(|(id, state)| (id.name.as_slice(), state))
-    }
-
-    /// What has ended is not shown, though it may be there until a coordinator removes it. (What the application says
-    /// it says by the same clock.)
-    #[must_use]
-    pub(crate) fn at(self, now_ms: u64) -> Self {
-        match self.deadline_ms {
-            Some(deadline_ms) if deadline_ms <= now_ms => {
-                Self { receipt: self.receipt, seen: self.seen, said: self.said, ..Self::default() }
-            }
-            _ => self,
-        }
     }
 }
 

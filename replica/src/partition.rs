@@ -14,7 +14,9 @@ mod cells;
 mod damaged;
 mod deadlines;
 mod ends;
+mod expiry;
 mod incorporate;
+mod increment;
 mod inspect;
 mod introduced;
 mod keys;
@@ -29,6 +31,7 @@ mod over;
 mod stability;
 mod stream;
 mod sync;
+mod ttl;
 mod unshown;
 mod verify;
 mod write;
@@ -43,7 +46,7 @@ pub(crate) use meter::CELL_BYTES;
 pub use noted::{Noted, WriteNote};
 pub(crate) use order::Budget;
 pub(crate) use sync::Backlog;
-pub(crate) use write::{Moment, Order};
+pub(crate) use write::{Moment, Order, Sweep};
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -56,7 +59,9 @@ use crate::pack::{Names, key as pack};
 use crate::place::Place;
 use crate::record::{self, DotTable, Meta};
 use crate::store::{BatchSeq, Store, StoreError, Txn};
+use deadlines::Census;
 use ends::Ends;
+use expiry::Verdicts;
 use lately::Lately;
 use log::Log;
 use lost::Lost;
@@ -74,6 +79,8 @@ pub(crate) struct Peer {
     pub(crate) clock: Context,
     /// Has it said so since the picture of the cluster last changed?
     pub(crate) is_fresh: bool,
+    /// When it said so, by this machine's clock.
+    pub(crate) heard_ms: u64,
     /// Did it count this node among the replicas by then?
     pub(crate) counts_me: bool,
     /// Which decisions it lived by then, and did it serve by them?
@@ -183,6 +190,10 @@ pub(crate) struct Partition {
     strip_due: bool,
     /// No key ends before this.
     next_ending_ms: Option<u64>,
+    /// Which keys have expired and are still stored.
+    census: RefCell<Census>,
+    /// How much of some large keys has expired.
+    verdicts: RefCell<Verdicts>,
     /// Where lists begin and end.
     ends: RefCell<Ends>,
     /// Who stands where in large keys.
@@ -229,6 +240,8 @@ impl Partition {
             roster: Arc::default(),
             strip_due: true,
             next_ending_ms: Some(0),
+            census: RefCell::default(),
+            verdicts: RefCell::default(),
             ends: RefCell::default(),
             orders: RefCell::default(),
             debris: true,
@@ -362,9 +375,9 @@ impl Partition {
     }
 
     /// Takes note of a clock another replica has told.
-    pub(crate) fn hear(&mut self, from: NodeId, clock: Context, note: ClockNote) {
+    pub(crate) fn hear(&mut self, from: NodeId, clock: Context, note: ClockNote, wall_ms: u64) {
         let peer = self.peers.entry(from).or_default();
-        (peer.clock, peer.is_fresh) = (clock, true);
+        (peer.clock, peer.is_fresh, peer.heard_ms) = (clock, true, wall_ms);
         (peer.counts_me, peer.retired) = (note.counts_you, note.retired);
         (peer.placement, peer.serves) = (note.placement, note.serves);
     }
@@ -426,6 +439,7 @@ impl Partition {
         self.ends.get_mut().clear();
         self.orders.get_mut().forget_touched();
         self.next_ending_ms = Some(0);
+        self.census.take();
         Ok(())
     }
 
@@ -473,6 +487,7 @@ impl Partition {
         (self.stability, self.log, self.lost) = (Stability::default(), Log::default(), Lost::default());
         (self.inbound, self.asked) = (None, None);
         self.sums = Sums::default();
+        self.census.take();
         self.ends.get_mut().clear();
         self.orders.get_mut().clear();
         (self.debris, self.incomplete, self.ahead) = (false, false, Context::new());

@@ -3,10 +3,13 @@
 //! ```text
 //! position = steps, author:6, counter:5, 0x80
 //! ```
-//! At the ends of a list the steps are a rank of eight bytes, counted on from the last one; between two neighbours they
+//! At the ends of a list the steps are a [rank](crdt::rules::rank) of eight bytes; between two neighbours they
 //! are a string of bytes between theirs. Author and counter of the event make a position unique, so that elements
 //! pushed at once at the same place are different cells, and all stay. (Weiss, Urso, Molli: *Logoot*, 2009; without its
 //! randomness, as a coordinator sees both neighbours.)
+
+use crdt::Hlc;
+use crdt::rules::rank::{self, MIDDLE};
 
 use crate::digest;
 use crate::id::Dot;
@@ -14,7 +17,6 @@ use crate::id::Dot;
 const RANK_BYTES: usize = 8;
 /// What tells the positions of two events apart: author, counter, and a last byte.
 const UNIQUE_BYTES: usize = 6 + 5 + 1;
-const MIDDLE: u64 = 1 << 63;
 
 /// The name of an element's cell.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -25,6 +27,20 @@ impl Position {
     #[must_use]
     pub fn only(dot: &Dot) -> Self {
         Self::ranked(MIDDLE, dot)
+    }
+
+    /// That of an element that is pushed before the first, if there is one, and before all that were pushed earlier.
+    #[must_use]
+    pub fn pushed_first(first: Option<&[u8]>, at: Hlc, dot: &Dot) -> Self {
+        let ranked = rank::first(first.map(rank), at).map(|rank| Self::ranked(rank, dot));
+        ranked.unwrap_or_else(|| Self::before(first.unwrap_or_default(), dot))
+    }
+
+    /// That of an element that is pushed behind the last, if there is one, and behind all that were pushed earlier.
+    #[must_use]
+    pub fn pushed_last(last: Option<&[u8]>, at: Hlc, dot: &Dot) -> Self {
+        let ranked = rank::last(last.map(rank), at).map(|rank| Self::ranked(rank, dot));
+        ranked.unwrap_or_else(|| Self::after(last.unwrap_or_default(), dot))
     }
 
     /// One before the first of a list.

@@ -73,7 +73,8 @@ impl CellState {
     }
 
     /// When the key ends, in milliseconds since 1970, by its [deadline cell](CellKind::Deadline): of concurrent
-    /// deadlines the latest; one of them that says [`NEVER`] beats all.
+    /// deadlines the latest; one of them that says [`NEVER`] beats all. Siblings of a string may each have their
+    /// own: [`Found::deadline_ms`](crate::Found::deadline_ms) is the one that the key shows.
     #[must_use]
     pub fn deadline_ms(&self) -> Option<u64> {
         let siblings = crdt::reading::siblings(&self.live);
@@ -92,7 +93,7 @@ pub(crate) fn value_bytes(entry: &Entry) -> usize {
 }
 
 /// What a deadline cell says after somebody has decided that the key stays.
-pub const NEVER: &[u8] = b"never";
+pub const NEVER: &[u8] = crdt::rules::NEVER;
 
 /// What stands once per key.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -33,6 +33,7 @@ const RETRY: RangeInclusive<u64> = 0..=2;
 const ANNOUNCE: RangeInclusive<u64> = 0..=1;
 const STAND_IN_BYTES: RangeInclusive<u64> = 0..=1 << 40;
 const LOG_BYTES: RangeInclusive<u64> = 1 << 20..=1 << 40;
+const GRACE_MS: RangeInclusive<u64> = 0..=365 * 24 * 3_600_000;
 const TIMEOUT_MS: RangeInclusive<u64> = 10..=600_000;
 const VALUE_BYTES: RangeInclusive<u64> = 1..=MAX_VALUE_BYTES;
 const KEY_BYTES: RangeInclusive<u64> = 1..=MAX_NAME_BYTES;
@@ -226,6 +227,9 @@ pub struct ServeOptions {
     /// needs more is refused and changes nothing.
     #[arg(long, default_value_t = 256 * 1024 * 1024, value_name = "BYTES", value_parser = clap::value_parser!(u64).range(COMMAND_BYTES))]
     pub command_memory_bytes: u64,
+    /// While an owner of a key does not answer, the others remove the key once it has been expired for this long. 0: never.
+    #[arg(long, default_value_t = 3_600_000, value_name = "MS", value_parser = clap::value_parser!(u64).range(GRACE_MS))]
+    pub expiry_grace_ms: u64,
     /// A script that runs longer than this is stopped, and its writes are rolled back.
     #[arg(long, default_value_t = 5_000, value_name = "MS", value_parser = clap::value_parser!(u64).range(SCRIPT_MS))]
     pub lua_time_limit: u64,
@@ -414,6 +418,8 @@ pub struct Config {
     pub max_key_bytes: Setting,
     /// How many bytes one command may read for its reply, and how many it may write.
     pub command_bytes: Setting,
+    /// For how long an expired key waits for an owner that does not answer.
+    pub expiry_grace_ms: Setting,
     /// After how many milliseconds a script is stopped.
     pub script_ms: Setting,
     /// From how many microseconds on a command is in the slow log.
@@ -456,6 +462,7 @@ impl Config {
             max_value_bytes: setting("max-value-bytes", options.max_value_bytes, VALUE_BYTES),
             max_key_bytes: setting("max-key-bytes", options.max_key_bytes, KEY_BYTES),
             command_bytes: setting("command-memory-bytes", options.command_memory_bytes, COMMAND_BYTES),
+            expiry_grace_ms: setting("expiry-grace-ms", options.expiry_grace_ms, GRACE_MS),
             script_ms: setting("lua-time-limit", options.lua_time_limit, SCRIPT_MS),
             slow_micros: setting("slowlog-log-slower-than", options.slowlog_log_slower_than, 0..=NEVER),
             acl_log_entries: setting("acllog-max-len", options.acllog_max_len, ACL_LOG_ENTRIES),
@@ -470,7 +477,7 @@ impl Config {
 
     /// Every setting that `CONFIG SET` changes.
     pub fn all(&self) -> impl Iterator<Item = &Setting> {
-        self.settings().into_iter().chain([&self.command_bytes])
+        self.settings().into_iter().chain([&self.command_bytes, &self.expiry_grace_ms])
     }
 
     /// The settings of release 0.1.0. The length is part of the type, so later ones are in [`Config::all`] only.

@@ -12,6 +12,7 @@ use serde::{Deserialize, Serialize};
 use crate::command::{check_cells_of, check_member, check_value};
 use crate::node::Node;
 use crate::resp::{DoubleText, Reply, parse_integer};
+use crate::stream::progress::Marks;
 use crate::stream::{self, EntryId, group};
 
 const MAGIC: &[u8; 4] = b"DOT1";
@@ -99,7 +100,15 @@ impl Dump {
             CellKind::Member => Contents::Set(cells.map(|(name, _)| owned(name)).collect()),
             CellKind::Field => Contents::Hash(cells.filter_map(with_value).collect()),
             CellKind::Entry => {
-                let notes = found.of(CellKind::Note).filter_map(with_value);
+                let progress = |marks: Marks| {
+                    let entries = found.of(kind).filter_map(|(name, cell)| Some((EntryId::from_name(name)?, cell)));
+                    let late = entries.filter(|(id, cell)| *id <= marks.last && marks.is_unread(*id, cell));
+                    marks.for_copy(late.map(|(id, _)| id).collect())
+                };
+                let notes = found.of(CellKind::Note).filter_map(|(name, cell)| match group::marks_in(name, cell) {
+                    Some(marks) => Some((owned(name), progress(marks))),
+                    None => with_value((name, cell)),
+                });
                 let notes = notes.map(|(name, value)| (group::beside_entries(&name.0), value));
                 Contents::Stream(cells.filter_map(with_value).chain(notes).collect())
             }
@@ -186,16 +195,15 @@ impl Dump {
                 let entries = entries.iter().filter(|entry| note(entry).is_none()).cloned().collect();
                 keys.write(key, &Write::Put(CellKind::Entry, entries))?;
                 if !notes.is_empty() {
-                    keys.write(key, &Write::Put(CellKind::Note, notes))?;
+                    let notes =
+                        notes.iter().map(|(name, value)| (name.clone(), group::copied_note(&name.0, value, keys)));
+                    keys.write(key, &Write::Put(CellKind::Note, notes.collect()))?;
                 }
             }
             Contents::List(elements) => {
                 let mut last: Option<Vec<u8>> = None;
                 for element in elements {
-                    let dot = keys.next_dot();
-                    let position =
-                        last.as_ref().map_or_else(|| Position::only(&dot), |last| Position::after(last, &dot));
-                    let name = position.into_name();
+                    let name = Position::pushed_last(last.as_deref(), keys.now(), &keys.next_dot()).into_name();
                     keys.write(key, &Write::Put(CellKind::Item, vec![(ByteString(name.clone()), element.clone())]))?;
                     last = Some(name);
                 }

@@ -44,6 +44,7 @@ use crate::slots::Slots;
 use crate::slow_log::SlowLog;
 use crate::stats::Stats;
 use crate::stream::LastGiven;
+use crate::stream::progress::Searches;
 use crate::supervisor;
 use crate::tls::Certificates;
 use crate::token::Seals;
@@ -122,6 +123,8 @@ pub struct Node {
     pub scales: Scales,
     /// The last id it has given to an entry of a stream.
     pub last_given: LastGiven,
+    /// Where consumer groups have no late entries.
+    pub(crate) searches: Searches,
     /// Where the pages of scans ended.
     pub cursors: Cursors,
     /// Who waits for which keys.
@@ -310,11 +313,17 @@ impl Node {
         }
     }
 
-    fn publish_view(&self, view: Arc<View>, decisions: &Decisions) {
+    /// Makes command handlers see this view of the cluster, and gives the previous one. Workers are not told, so only a
+    /// simulator that runs its own replica cores has a use for it.
+    #[doc(hidden)]
+    pub fn assume_view(&self, view: Arc<View>) -> Arc<View> {
         let has_orphans = PartitionId::all().any(|partition| view.coordinator(partition).is_none());
         self.has_orphans.store(has_orphans, Ordering::Relaxed);
-        let before =
-            std::mem::replace(&mut *self.view.write().unwrap_or_else(PoisonError::into_inner), Arc::clone(&view));
+        std::mem::replace(&mut *self.view.write().unwrap_or_else(PoisonError::into_inner), view)
+    }
+
+    fn publish_view(&self, view: Arc<View>, decisions: &Decisions) {
+        let before = self.assume_view(Arc::clone(&view));
         if before.members != view.members && !self.is_yet_to_join() {
             if before.members.are_yet_to_join() {
                 // What the node decided while it was alone must not come to the others with its next start.

@@ -244,9 +244,27 @@ const REPEATABLE: [&str; 15] = [
 /// and those that do by themselves: in a transaction, the key may only come to be behind them.
 const REPEATABLE_ALONE: [&str; 4] = ["EXPIRE", "PEXPIRE", "EXPIREAT", "PEXPIREAT"];
 /// Commands that add to what is there, or replace it, and are right whatever that is.
-const ADDING: [&str; 18] = [
-    "SET", "SETEX", "PSETEX", "MSET", "INCR", "DECR", "INCRBY", "DECRBY", "HSET", "HMSET", "HINCRBY", "SADD", "ZADD",
-    "ZINCRBY", "LPUSH", "RPUSH", "XADD", "PFADD",
+const ADDING: [&str; 20] = [
+    "SET",
+    "SETEX",
+    "PSETEX",
+    "MSET",
+    "INCR",
+    "DECR",
+    "INCRBY",
+    "DECRBY",
+    "HSET",
+    "HMSET",
+    "HINCRBY",
+    "SADD",
+    "ZADD",
+    "ZINCRBY",
+    "LPUSH",
+    "RPUSH",
+    "XADD",
+    "PFADD",
+    "INCRBYFLOAT",
+    "HINCRBYFLOAT",
 ];
 /// With these they depend on what is there, or tell it.
 const CONDITIONS: [&str; 8] = ["NX", "XX", "GT", "LT", "CH", "GET", "INCR", "NOMKSTREAM"];

@@ -2,6 +2,7 @@
 //! its id.
 
 pub mod group;
+pub(crate) mod progress;
 
 use std::fmt;
 use std::sync::{Mutex, PoisonError};

@@ -445,7 +445,16 @@ fn settings(node: &Node) -> Settings {
     let timeout_ms = node.config.timeout_ms.get();
     let repeats_writes = repeats(node.config.retry_writes.get(), node.config.conditional_quorum.get() > 0);
     let request_bytes = budget::limit(node);
-    Settings { durability, timeout_ms, repeats_writes, stand_in_bytes, log_bytes, request_bytes, ..Settings::default() }
+    Settings {
+        durability,
+        timeout_ms,
+        repeats_writes,
+        stand_in_bytes,
+        log_bytes,
+        request_bytes,
+        expiry_grace_ms: node.config.expiry_grace_ms.get(),
+        ..Settings::default()
+    }
 }
 
 /// What `retry-writes` means. A removal that is done twice could free a lock that somebody else was given in between.

@@ -61,7 +61,8 @@ fn long() -> Outcome {
     ignored_tests("")?;
     // The quick tier runs these too, for a shorter time.
     run(command(TEST)
-        .args(["mutated_bytes_are_refused", "no_flipped_bit"])
+        .args(["mutated_bytes_are_refused", "no_flipped_bit", "every_reply_is"])
+        .env("DOTTED_SEEDS", "10000")
         .env("DOTTED_FUZZ_SECONDS", "30")
         .env("DOTTED_FLIPS", "1000"))?;
     let simulate = "cargo run --quiet --release -p dotted-tests --bin simulate --";

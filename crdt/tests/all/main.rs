@@ -5,6 +5,7 @@ mod collections;
 mod examples;
 mod harness;
 mod laws;
+mod rules;
 mod sequences;
 mod stored;
 mod tutorial;

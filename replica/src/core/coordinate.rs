@@ -204,8 +204,13 @@ impl Core {
             }
             Operation::Entropy => step.out.push(origin.answer(Answer::Entropy(self.entropy(partition)))),
             Operation::Count => {
-                let count = self.partitions[usize::from(partition.number())].as_ref().map_or(0, |p| p.live_keys());
-                step.out.push(origin.answer(Answer::Count(count, Receipt::read_by(self.me.node))));
+                let now_ms = step.now.wall_ms;
+                let count = self.on_partition(step, partition, |p, txn| Ok(p.count(txn, now_ms)?));
+                let answer = count.map(|count| Answer::Count(count, Receipt::read_by(self.me.node)));
+                match answer {
+                    Ok(answer) => step.out.push(origin.answer(answer)),
+                    Err(failure) => self.fail_here(step, origin, request, failure),
+                }
             }
             Operation::Weigh => {
                 let slot = self.partitions[usize::from(partition.number())].as_ref();

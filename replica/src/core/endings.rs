@@ -1,5 +1,5 @@
-//! Keys that have ended: everybody hides them at once, and the one that coordinates removes them, a few at a time. Whole
-//! generations of keys end in the same second, and clients do not wait for that.
+//! Sweeps: every node hides what has expired at once, and the coordinator removes it, a few keys at a time, so that clients
+//! do not wait when many keys expire in the same second.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -9,7 +9,7 @@ use crate::id::{NodeId, PartitionId};
 use crate::layout::View;
 use crate::message::{Message, Ticket};
 use crate::operation::{Failure, Write};
-use crate::partition::Order;
+use crate::partition::{Moment, Order, Partition, Sweep};
 use crate::quorum::Medium;
 
 /// How many keys are removed at once.
@@ -51,42 +51,83 @@ impl Core {
         }
         let (Some(view), Some(partition)) = (self.view.clone(), self.endings.partitions.pop_front()) else { return };
         self.endings.next_ms = step.now.mono_ms + REST_MS;
-        self.apart(step, |this, step| this.end_keys(step, &view, partition));
+        // Not apart: the event may just have written one of these keys anew.
+        self.end_keys(step, &view, partition);
     }
 
-    /// Not before this node has heard from every replica that it knows all that one does, and all that was written
-    /// elsewhere has been handed over: somebody may have given the key more time.
+    /// Up to which time this node may sweep, and on what grounds. `heard_ms` says when it last knew all that a replica did.
+    ///
+    /// Somebody may have renewed a key, so every replica must have been heard since the key expired, and stand-ins must have
+    /// handed over. While one of them is silent a majority of the owners is enough, once the grace period is over.
+    fn sweepable(
+        &self,
+        view: &View,
+        slot: &Partition,
+        now_ms: u64,
+        heard_ms: impl Fn(&NodeId) -> Option<u64>,
+    ) -> Option<(u64, Sweep)> {
+        let replicas = view.replicas(slot.id);
+        if self.amnesia
+            || view.coordinator(slot.id) != Some(self.me.node)
+            || slot.visitors().any(|it| view.alive.contains(&it))
+        {
+            return None;
+        }
+        let mut others = replicas.all().filter(|node| *node != self.me.node && view.alive.contains(node));
+        let until_ms = others.try_fold(now_ms, |until_ms, node| Some(until_ms.min(heard_ms(&node)?)))?;
+        if replicas.all().chain(slot.visitors()).all(|node| view.alive.contains(&node)) {
+            return Some((until_ms, Sweep::AllHeard));
+        }
+        let (grace_ms, answering) =
+            (self.settings.expiry_grace_ms, replicas.serving.iter().filter(|it| view.alive.contains(it)));
+        let has_majority = answering.count() >= usize::from(replicas.majority());
+        (grace_ms > 0 && has_majority).then(|| (until_ms.saturating_sub(grace_ms), Sweep::AfterGrace))
+    }
+
+    /// What is due in a partition by what the other replicas have said so far.
+    fn due_sweep(&self, view: &View, slot: &Partition, now_ms: u64) -> Option<(u64, Sweep)> {
+        let heard_ms =
+            |node: &NodeId| slot.peers.get(node).filter(|_| slot.knows_all_of(node)).map(|peer| peer.heard_ms);
+        self.sweepable(view, slot, now_ms, heard_ms).filter(|(until_ms, _)| slot.may_end(*until_ms))
+    }
+
+    /// A replica has told its clock, which a sweep may have waited for.
+    pub(super) fn end_if_heard(&mut self, step: &Step<'_>, view: &View, partition: PartitionId) {
+        let slot =
+            self.partitions[usize::from(partition.number())].as_ref().filter(|slot| slot.may_end(step.now.wall_ms));
+        if slot.is_some_and(|slot| self.due_sweep(view, slot, step.now.wall_ms).is_some()) {
+            self.endings.add(partition);
+        }
+    }
+
+    /// Sweeps a few keys, or asks the other replicas for their clocks if that is all it takes.
     fn end_keys(&mut self, step: &mut Step<'_>, view: &View, partition: PartitionId) {
-        let now_ms = step.now.wall_ms;
-        let replicas = view.replicas(partition);
-        let may_remove = !self.amnesia
-            && view.coordinator(partition) == Some(self.me.node)
-            && replicas.all().all(|node| view.alive.contains(&node));
-        if !may_remove {
-            return;
-        }
-        let others: Vec<NodeId> = replicas.all().filter(|node| *node != self.me.node).collect();
-        let slot = self.partitions[usize::from(partition.number())].as_ref();
-        let waits_for = |node: &&NodeId| slot.is_some_and(|slot| !slot.knows_all_of(node));
-        let unknown: Vec<NodeId> = others.iter().filter(waits_for).copied().collect();
-        if !unknown.is_empty() || slot.is_some_and(|slot| slot.visitors().next().is_some()) {
-            for node in unknown {
-                self.tell(step, view, partition, node, true);
+        let Some(slot) = self.partitions[usize::from(partition.number())].as_ref() else { return };
+        let (now_ms, me) = (step.now.wall_ms, self.me.node);
+        let others: Vec<NodeId> = view.replicas(partition).all().filter(|node| *node != me).collect();
+        let Some((until_ms, sweep)) = self.due_sweep(view, slot, now_ms) else {
+            if self.sweepable(view, slot, now_ms, |_| Some(now_ms)).is_some_and(|(until_ms, _)| slot.may_end(until_ms))
+            {
+                for node in others.into_iter().filter(|node| view.alive.contains(node)) {
+                    self.tell(step, view, partition, node, true);
+                }
             }
             return;
-        }
+        };
         let (moment, procedures) = (self.moment(step.now), Arc::clone(&self.procedures));
-        let order = Order { write: &Write::RemoveKey, moment, procedures: procedures.as_ref() };
         let ended = self.on_partition(step, partition, |p, txn| {
-            let (mut changes, keys) = (Vec::new(), p.ended(txn, now_ms, KEYS_AT_ONCE)?);
-            for key in &keys {
-                changes.extend(p.write(txn, key, &order)?.1);
+            let (mut changes, before) = (Vec::new(), p.live_keys());
+            for (wall_ms, key) in p.ended(txn, until_ms, KEYS_AT_ONCE)? {
+                let moment = Moment { wall_ms, sweep: Some(sweep), ..moment };
+                changes.extend(
+                    p.write(txn, &key, &Order { write: &Write::RemoveKey, moment, procedures: procedures.as_ref() })?.1,
+                );
             }
-            Ok::<_, Failure>((changes, keys.len(), p.may_end(now_ms)))
+            Ok::<_, Failure>((changes, before.saturating_sub(p.live_keys()), p.may_end(now_ms)))
         });
         match ended {
             Ok((changes, keys, has_more)) => {
-                self.endings.keys += keys as u64;
+                self.endings.keys += keys;
                 if has_more {
                     self.endings.add(partition);
                 }

@@ -41,9 +41,7 @@ impl Core {
             0 => Incarnation(u32::MAX),
             after_ms => Incarnation::by(step.now.wall_ms.saturating_sub(after_ms)),
         };
-        let may_remove =
-            view.coordinator(partition) == Some(me) && replicas.all().all(|node| view.alive.contains(&node));
-        if may_remove && slot.may_end(step.now.wall_ms) {
+        if view.coordinator(partition) == Some(me) && slot.may_end(step.now.wall_ms) {
             self.endings.add(partition);
         }
         let Some(slot) = self.partitions[usize::from(number)].as_mut() else { return };
@@ -172,7 +170,7 @@ impl Core {
             return;
         }
         let behind = !slot.clock().has_all_of(&clock);
-        slot.hear(from, clock, note);
+        slot.hear(from, clock, note, step.now.wall_ms);
         let says_that_it_does_not_serve = note.placement == view.placement_of(partition) && !note.serves;
         if says_that_it_does_not_serve {
             self.forget_former(step, partition, from);
@@ -187,6 +185,7 @@ impl Core {
         }
         self.quietly(step, partition, |p, txn| p.advance_stability(txn));
         self.settle_ownership(step, partition);
+        self.end_if_heard(step, &view, partition);
     }
 
     /// Somebody wants to know whether anything of an actor can still come from here.

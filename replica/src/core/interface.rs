@@ -101,6 +101,8 @@ pub struct Settings {
     /// How long ago a node must have started again before its earlier runs are counted as over once for all. A copy of
     /// its data directory that has run on out of reach for longer than that brings nothing back with it.
     pub over_after_ms: u64,
+    /// While an owner is silent, a majority of the owners removes the keys that have been expired for this long. 0: never.
+    pub expiry_grace_ms: u64,
 }
 
 impl Default for Settings {
@@ -120,6 +122,7 @@ impl Default for Settings {
             scrub_every_ms: 24 * 60 * 60 * 1_000,
             verify_every_ms: 10_000,
             over_after_ms: 24 * 60 * 60 * 1_000,
+            expiry_grace_ms: 60 * 60 * 1_000,
         }
     }
 }

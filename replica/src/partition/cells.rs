@@ -7,6 +7,7 @@ use crate::digest;
 use crate::id::{Context, Dot};
 use crate::pack::key as pack;
 use crate::partition::Partition;
+use crate::partition::expiry::Ttls;
 use crate::partition::order::Stand;
 use crate::place::{CellId, CellKind};
 use crate::record::{self, CellState, KeyRecord};
@@ -35,7 +36,7 @@ pub(crate) struct OpenCell {
     pub(super) digest: u64,
     /// What its record took when it was loaded.
     pub(super) bytes: i64,
-    /// When it ended the key, if it is a deadline.
+    /// When the key was due to be swept, if it is the TTL cell.
     pub(super) deadline_ms: Option<u64>,
     /// Where it stood, if the order of the key is kept.
     pub(super) stood: Stand,
@@ -85,6 +86,7 @@ impl Partition {
             (true, false) => self.meta.live_keys = self.meta.live_keys.saturating_sub(1),
             _ => {}
         }
+        self.census.get_mut().note_change(&open);
         let path = record::key_record(self.id, &open.key);
         let present = (open.was_present, open.record.is_present());
         let record = (!open.record.is_nothing()).then(|| pack::pack(&open.record, &mut self.names));
@@ -120,7 +122,7 @@ impl Partition {
         };
         let (stored, (state, bytes)) = (stored.is_some(), stored.unwrap_or_default());
         let (was_present, digest) = (crdt::reading::is_present(&state.live), digest::of_cell(&id, &state.live));
-        let deadline_ms = if id.kind == CellKind::Deadline { state.deadline_ms() } else { None };
+        let deadline_ms = if id.kind == CellKind::Deadline { Ttls::of(&state.live).due_ms() } else { None };
         let is_ordered = self.orders.borrow().has(&open.key, id.kind);
         let stood = if is_ordered { Stand::of(id.kind, &state.live) } else { Stand::Unknown };
         let is_lost = id.kind == CellKind::Value && open.is_lost;
@@ -151,7 +153,7 @@ impl Partition {
         }
         if cell.id.kind == CellKind::Deadline {
             open.record.has_deadline = keep;
-            self.note_ending(txn, &open.key, cell.deadline_ms, cell.state.deadline_ms());
+            self.note_ending(txn, &open.key, cell.deadline_ms, Ttls::of(&cell.state.live).due_ms());
         }
         open.record.cells = (open.record.cells + u64::from(keep)).saturating_sub(u64::from(cell.stored));
         let path = record::cell(self.id, &open.key, &cell.id);

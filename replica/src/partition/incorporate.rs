@@ -2,8 +2,9 @@
 
 use crdt::reading;
 
-use crate::id::{Cell, Context, Dot};
+use crate::id::{Cell, Context, Dot, Entry};
 use crate::message::{Change, KeyState};
+use crate::partition::ttl::remembers_expiry;
 use crate::partition::{OpenCell, OpenKey, Partition};
 use crate::place::{CellId, Place};
 use crate::record::CellState;
@@ -102,7 +103,7 @@ impl Partition {
             && !self.has_seen(open, cell, &change.dot)
         {
             cell.state.live.insert(change.dot, entry.clone());
-            if matches!(entry.content, crdt::Content::Reset { .. }) {
+            if is_reset(&change.dot, entry) {
                 self.note_reset(txn, &change.dot, &change.place);
             }
         }
@@ -162,7 +163,7 @@ impl Partition {
         match after.join(&own[..], live, theirs) {
             Ok(outcome) => {
                 for dot in &outcome.added {
-                    if let Some(crdt::Content::Reset { .. }) = after.get(dot).map(|entry| &entry.content) {
+                    if after.get(dot).is_some_and(|entry| is_reset(dot, entry)) {
                         self.note_reset(txn, dot, &Place::Cell(open.key.clone(), id.clone()));
                     }
                 }
@@ -229,6 +230,11 @@ impl Joined {
             });
         }
     }
+}
+
+/// Is it the reset of a counter, which goes when it has settled?
+fn is_reset(dot: &Dot, entry: &Entry) -> bool {
+    matches!(entry.content, crdt::Content::Reset { .. }) && !remembers_expiry(dot, entry)
 }
 
 /// How many siblings the cell shows; a member, which has no value, counts as one.

@@ -5,10 +5,11 @@ use std::ops::{ControlFlow, Range};
 use crdt::reading;
 
 use crate::digest;
-use crate::id::Context;
+use crate::id::{Cell, Context};
 use crate::message::KeyState;
 use crate::operation::{ByteString, Failure, Found, OwnerReport, Read, places};
 use crate::pack::key as pack;
+use crate::partition::expiry::{Expired, Ttls, hide};
 use crate::partition::meter::{CELL_BYTES, Meter};
 use crate::partition::{OpenKey, Partition, Start};
 use crate::place::{CellId, CellKind, Counts};
@@ -72,17 +73,8 @@ impl KeyView {
     }
 
     /// The answer to a read.
-    pub(crate) fn found(self) -> Found {
-        let (mut counts, mut value, mut deadline_ms) = (Counts::default(), false, None);
-        for (id, cell) in self.state.cells.iter().filter(|(_, cell)| reading::is_present(&cell.live)) {
-            match (id.kind, counts.of_mut(id.kind)) {
-                (_, Some(count)) => *count += 1,
-                (CellKind::Deadline, None) => deadline_ms = cell.deadline_ms(),
-                (CellKind::Note, None) => {}
-                (_, None) => value = true,
-            }
-        }
-        found(counts, value, deadline_ms, self.state.cells)
+    pub(crate) fn found(self, now_ms: u64) -> Found {
+        found_in(self.state.cells, now_ms)
     }
 }
 
@@ -91,10 +83,20 @@ fn found(counts: Counts, value: bool, deadline_ms: Option<u64>, cells: Vec<(Cell
     Found { kind, kinds_present, counts, deadline_ms, cells, ..Found::default() }
 }
 
-/// These cells of a key, and what its record says of the whole.
-fn found_in(counts: Counts, value: bool, cells: Vec<(CellId, CellState)>) -> Found {
-    let deadline = cells.iter().find(|(id, _)| id.kind == CellKind::Deadline);
-    let deadline_ms = deadline.and_then(|(_, cell)| cell.deadline_ms());
+/// What these cells of a key show, without what has expired.
+fn found_in(mut cells: Vec<(CellId, CellState)>, now_ms: u64) -> Found {
+    let of = |cells: &[(CellId, CellState)], kind| cells.iter().position(|(id, _)| id.kind == kind);
+    let ttls = of(&cells, CellKind::Deadline).map(|at| Ttls::of(&cells[at].1.live));
+    if let Some(ttls) = ttls.as_ref().filter(|ttls| ttls.passed(now_ms) > 0) {
+        cells.iter_mut().for_each(|(id, cell)| hide(ttls, id.kind, cell, now_ms));
+        cells.retain(|(_, cell)| !cell.live.is_empty());
+    }
+    let (mut counts, nothing) = (Counts::default(), Cell::default());
+    for (id, _) in cells.iter().filter(|(_, cell)| reading::is_present(&cell.live)) {
+        counts.of_mut(id.kind).into_iter().for_each(|count| *count += 1);
+    }
+    let string = of(&cells, CellKind::Value).map_or(&nothing, |at| &cells[at].1.live);
+    let (value, deadline_ms) = (reading::is_present(string), ttls.and_then(|ttls| ttls.shown_ms(string, now_ms)));
     found(counts, value, deadline_ms, cells)
 }
 
@@ -159,52 +161,72 @@ impl Partition {
         txn: &Txn<'_>,
         key: &[u8],
         read: &Read,
+        now_ms: u64,
     ) -> Result<(Found, u64, Option<Box<KeyView>>), Failure> {
         if matches!(read, Read::Cells(_)) {
             let open = self.open(txn, key)?;
-            if let Some(view) = self.view_of(txn, &open, read)? {
-                let deadline = view.state.cells.iter().find(|(id, _)| id.kind == CellKind::Deadline);
-                let deadline_ms = deadline.and_then(|(_, cell)| cell.deadline_ms());
-                let value = reading::is_present(&open.record.value.live);
-                let found = found(open.record.counts, value, deadline_ms, Vec::new());
+            let ttls = self.ttls(txn, &open)?;
+            if ttls.as_ref().is_none_or(|ttls| ttls.passed(now_ms) == 0)
+                && let Some(view) = self.view_of(txn, &open, read)?
+            {
+                let string = &open.record.value.live;
+                let deadline_ms = ttls.and_then(|ttls| ttls.shown_ms(string, now_ms));
+                let found = found(open.record.counts, reading::is_present(string), deadline_ms, Vec::new());
                 return Ok((found, view.digest(), Some(Box::new(view))));
             }
         }
-        Ok((self.read(txn, key, read)?, self.read_digest(txn, key, read)?, None))
+        Ok((self.read(txn, key, read, now_ms)?, self.read_digest(txn, key, read)?, None))
     }
 
     /// What this replica alone answers to a read.
-    pub(crate) fn read(&self, txn: &Txn<'_>, key: &[u8], read: &Read) -> Result<Found, Failure> {
+    pub(crate) fn read(&self, txn: &Txn<'_>, key: &[u8], read: &Read, now_ms: u64) -> Result<Found, Failure> {
         let meter = Meter::new(self.request_bytes);
-        let found = self.read_metered(txn, key, read, &meter);
+        let found = self.read_metered(txn, key, read, &meter, now_ms);
         meter.verdict(found.map_err(Failure::Store))
     }
 
-    /// Answers a read, and charges each name and value as it is loaded.
+    /// Answers a read without what has expired, and charges each name and value as it is loaded.
     pub(super) fn read_metered(
         &self,
         txn: &Txn<'_>,
         key: &[u8],
         read: &Read,
         meter: &Meter,
+        now_ms: u64,
     ) -> Result<Found, StoreError> {
         let mut open = self.open(txn, key)?;
-        let mut ids = Selection { ids: Vec::new(), meter };
-        self.select(txn, &open, read, &mut ids)?;
-        meter.charge(0)?;
+        let mut ttl_cell = self.stored_cell(txn, &open, &CellId::deadline())?.map(|(cell, _)| cell);
+        let ttls = ttl_cell.as_ref().map(|cell| Ttls::of(&cell.live));
+        let expired = ttls.as_ref().map_or(Ok(Expired::Nothing), |ttls| self.expired(txn, &open, ttls, now_ms))?;
+        if expired == Expired::All {
+            return Ok(Found::default());
+        }
+        // Counts and places are those of all stored cells, so what is left of a part is found in all of them.
+        let unlimited = Meter::new(usize::MAX);
+        let (loaded, loading) = if expired == Expired::Part { (&Read::All, &unlimited) } else { (read, meter) };
+        let mut ids = Selection { ids: Vec::new(), meter: loading };
+        self.select(txn, &open, loaded, &mut ids)?;
+        loading.charge(0)?;
         let mut cells = Vec::with_capacity(ids.ids.len());
         let value = reading::is_present(&open.record.value.live);
+        let deadline_ms = ttls.and_then(|ttls| ttls.shown_ms(&open.record.value.live, now_ms));
         for id in with_deadline(ids.ids, &open) {
             let state = match id.kind {
                 CellKind::Value => std::mem::take(&mut open.record.value),
+                CellKind::Deadline => ttl_cell.take().unwrap_or_default(),
                 _ => self.stored_cell(txn, &open, &id)?.unwrap_or_default().0,
             };
             if !state.is_nothing() {
-                meter.charge(state.value_bytes())?;
+                loading.charge(state.value_bytes())?;
                 cells.push((id, state));
             }
         }
-        Ok(found_in(open.record.counts, value, cells))
+        if expired == Expired::Nothing {
+            return Ok(found(open.record.counts, value, deadline_ms, cells));
+        }
+        let found = read.pick(found_in(cells, now_ms));
+        let bytes = found.cells.iter().map(|(id, cell)| CELL_BYTES + id.name.len() + cell.value_bytes());
+        meter.charge(bytes.sum()).map(|()| found)
     }
 
     /// Selects the cells that a read asks for, in their order.
@@ -397,12 +419,15 @@ impl Partition {
             ControlFlow::Continue(())
         })?;
         damaged.map_or(Ok(()), Err)?;
-        for (key, record) in candidates {
-            if record.has_deadline {
-                let open = self.open(txn, &key)?;
-                if self.deadline_ms(txn, &open)?.is_some_and(|deadline_ms| deadline_ms <= now_ms) {
+        for (key, mut record) in candidates {
+            if record.has_deadline && self.hiding(txn, &key, now_ms)?.is_some() {
+                let found =
+                    self.read_metered(txn, &key, &Read::Cells(vec![CellId::value()]), &Meter::new(usize::MAX), now_ms)?;
+                if found.kind.is_none() {
                     continue;
                 }
+                (record.counts, record.value) =
+                    (found.counts, found.cell(&CellId::value()).cloned().unwrap_or_default());
             }
             keys.extend(listed_as(&key, &record)?.map(|kind| (ByteString(key), kind)));
         }

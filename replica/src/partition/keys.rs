@@ -2,15 +2,21 @@
 
 use std::ops::{Bound, ControlFlow, Range};
 
-use crate::id::{Dot, PartitionId};
+use crdt::rules::Label;
+use crdt::{Hlc, reading};
+
+use crate::id::{Actor, Context, Dot, PartitionId};
 use crate::operation::{ByteString, Failure, Found, Read, Write, Written};
 use crate::pack::key as pack;
 use crate::partition::Partition;
+use crate::partition::cells::OpenKey;
+use crate::partition::expiry::hide;
+use crate::partition::increment::Amount;
 use crate::partition::inspect::Page;
 use crate::partition::meter::{CELL_BYTES, Meter};
 use crate::partition::noted::{Noted, WriteNote};
-use crate::partition::order::{Draft, Order, Stand};
-use crate::partition::write::{Moment, Writing};
+use crate::partition::order::{Draft, Order, Orders, Stand};
+use crate::partition::write::{Moment, Put, Writing};
 use crate::place::{CellId, CellKind};
 use crate::procedure::Procedures;
 use crate::record::{self, CellState, KeyHash, value_bytes};
@@ -109,6 +115,24 @@ impl<'a, 's> Keys<'a, 's> {
         self.writing.now_ms()
     }
 
+    /// The time of what the call writes, by the hybrid clock.
+    #[must_use]
+    pub fn now(&self) -> Hlc {
+        self.writing.moment.at
+    }
+
+    /// The events of the partition that this replica has.
+    #[must_use]
+    pub fn clock(&self) -> &Context {
+        self.partition.clock()
+    }
+
+    /// Is this the only node, so that no write can be concurrent?
+    #[must_use]
+    pub fn is_alone(&self) -> bool {
+        self.partition.is_alone()
+    }
+
     /// The dot of the next event: unique in the partition, until something is written.
     #[must_use]
     pub fn next_dot(&self) -> Dot {
@@ -120,7 +144,7 @@ impl<'a, 's> Keys<'a, 's> {
     /// # Errors
     /// [`StoreError`] if a record cannot be read.
     pub fn read(&self, key: &[u8], read: &Read) -> Result<Found, StoreError> {
-        Ok(self.partition.read_metered(self.txn, key, read, &self.meter)?.at(self.now_ms()))
+        self.partition.read_metered(self.txn, key, read, &self.meter, self.now_ms())
     }
 
     /// A page of keys with their types, from a hash on, and the hash to go on from; of those that live as
@@ -140,10 +164,10 @@ impl<'a, 's> Keys<'a, 's> {
         self.partition.page_with_notes(self.txn, from, count_keys, self.now_ms())
     }
 
-    /// How many keys there are in the partition; what has ended counts until it is removed.
+    /// How many keys there are in the partition, without the expired ones.
     #[must_use]
     pub fn count(&self) -> u64 {
-        self.partition.live_keys()
+        self.partition.count(self.txn, self.now_ms()).unwrap_or_else(|_| self.partition.live_keys())
     }
 
     /// Tells apart what a key is at different times: the digest of its live dots, 0 for one that is not there.
@@ -176,6 +200,65 @@ impl<'a, 's> Keys<'a, 's> {
     pub fn put_siblings(&mut self, key: &[u8], cell: &CellId, values: &[ByteString]) -> Result<(), Failure> {
         let mut own = self.begin_write()?;
         self.partition.put_siblings(self.txn, key, cell, values, &mut own)?;
+        self.end_write(own)
+    }
+
+    /// Replaces the winner of a string, and its equals, with a value that was computed from it. Other siblings stay.
+    ///
+    /// # Errors
+    /// As [`Keys::write`].
+    pub fn edit(&mut self, key: &[u8], value: &[u8]) -> Result<(), Failure> {
+        self.change(key, Some(CellKind::Value), |partition, txn, open, own| partition.edit(txn, open, value, own))
+    }
+
+    /// Replaces a cell with a value that merges as its label says: [`Label::Greatest`] or [`Label::Least`].
+    ///
+    /// # Errors
+    /// As [`Keys::write`].
+    pub fn put_labelled(
+        &mut self,
+        key: &[u8],
+        cell: &CellId,
+        value: &[u8],
+        label: Label<Actor>,
+    ) -> Result<(), Failure> {
+        self.change(key, Some(cell.kind), |partition, txn, open, own| {
+            let cell = partition.load_cell(txn, open, cell.clone())?;
+            let seen = cell.state.live.dots().copied().collect();
+            partition.put_over(txn, open, cell, (&Put::Value(value), Some(label)), seen, own);
+            Ok(())
+        })
+    }
+
+    /// Adds a finite number that is no [`Decimal`](crdt::Decimal), given as text, to the number in a cell. Every node needs
+    /// [`Capabilities::LABELS`](crate::Capabilities::LABELS) to read the sum.
+    ///
+    /// # Errors
+    /// As [`Keys::write`].
+    pub fn add_inexact(&mut self, key: &[u8], cell: &CellId, by: &[u8]) -> Result<(), Failure> {
+        self.change(key, Some(cell.kind), |partition, txn, open, own| {
+            partition.add(txn, open, partition.load_cell(txn, open, cell.clone())?, Amount::Text(by), own)
+        })
+    }
+
+    /// Makes the values of a string that have these dots expire at a time; with no dots, the rest of the key. Other TTLs of
+    /// the key stay.
+    ///
+    /// # Errors
+    /// As [`Keys::write`].
+    pub fn expire_only(&mut self, key: &[u8], values: &[Dot], at_ms: u64) -> Result<(), Failure> {
+        self.change(key, None, |partition, txn, open, own| partition.set_ttl_of(txn, open, (values, at_ms), own))
+    }
+
+    fn change(
+        &mut self,
+        key: &[u8],
+        wanted: Option<CellKind>,
+        change: impl FnOnce(&mut Partition, &mut Txn<'_>, &mut OpenKey, &mut Writing) -> Result<(), StoreError>,
+    ) -> Result<(), Failure> {
+        let mut own = self.begin_write()?;
+        self.partition
+            .change_key(self.txn, key, wanted, &mut own, |it, txn, open, own| Ok(change(it, txn, open, own)?))?;
         self.end_write(own)
     }
 
@@ -258,7 +341,27 @@ impl<'a, 's> Keys<'a, 's> {
         start: Start<'_>,
         visit: &mut VisitCell<'_>,
     ) -> Result<(), StoreError> {
-        self.partition.walk(self.txn, key, kind, start, visit)
+        let Some(ttls) = self.partition.hiding(self.txn, key, self.now_ms())? else {
+            return self.partition.walk(self.txn, key, kind, start, visit);
+        };
+        self.partition.walk(self.txn, key, kind, start, &mut |name, cell| {
+            let mut cell = cell.clone();
+            hide(&ttls, kind, &mut cell, self.now_ms());
+            if reading::is_present(&cell.live) { visit(name, &cell) } else { ControlFlow::Continue(()) }
+        })
+    }
+
+    /// The order of the cells of a kind that have not expired.
+    fn with_order<R>(&self, key: &[u8], kind: CellKind, then: impl FnOnce(&Order) -> R) -> Result<R, StoreError> {
+        if self.partition.hiding(self.txn, key, self.now_ms())?.is_none() {
+            return self.partition.with_order(self.txn, key, kind, then);
+        }
+        let mut draft = Draft::new(kind);
+        self.walk(key, kind, Start::First, &mut |name, cell| {
+            draft.add(name, &cell.live);
+            ControlFlow::Continue(())
+        })?;
+        Ok(Orders::default().make(key, draft, then))
     }
 
     /// Visits cells as [`Keys::walk`] does, for a caller that keeps them: each is charged against the call's limit.
@@ -295,7 +398,7 @@ impl<'a, 's> Keys<'a, 's> {
     /// # Errors
     /// As [`Keys::read`].
     pub fn at_places(&self, key: &[u8], kind: CellKind, places: Range<u64>) -> Result<Vec<(Vec<u8>, f64)>, StoreError> {
-        self.partition.with_order(self.txn, key, kind, |order| order.at(places).map(|it| self.keep(it)).collect())?
+        self.with_order(key, kind, |order| order.at(places).map(|it| self.keep(it)).collect())?
     }
 
     /// How many places there are in that order. Costs as [`Keys::at_places`] does.
@@ -303,7 +406,7 @@ impl<'a, 's> Keys<'a, 's> {
     /// # Errors
     /// As [`Keys::read`].
     pub fn places(&self, key: &[u8], kind: CellKind) -> Result<u64, StoreError> {
-        self.partition.with_order(self.txn, key, kind, Order::len)
+        self.with_order(key, kind, Order::len)
     }
 
     /// The cells at each of these places of that order, as [`Keys::at_places`] gives them, as long as their names fit
@@ -318,7 +421,7 @@ impl<'a, 's> Keys<'a, 's> {
         places: &[u64],
         limit_bytes: usize,
     ) -> Result<Vec<(Vec<u8>, f64)>, StoreError> {
-        self.partition.with_order(self.txn, key, kind, |order| {
+        self.with_order(key, kind, |order| {
             let mut bytes = 0;
             let fitting = order.at_each(places).take_while(|(name, _)| {
                 bytes += name.len();
@@ -333,10 +436,10 @@ impl<'a, 's> Keys<'a, 's> {
     /// # Errors
     /// As [`Keys::read`].
     pub fn place(&self, key: &[u8], cell: &CellId) -> Result<Option<u64>, StoreError> {
-        let open = self.partition.open(self.txn, key)?;
-        let state = self.partition.load_cell(self.txn, &open, cell.clone())?.state;
+        let found = self.read(key, &Read::Cells(vec![cell.clone()]))?;
+        let Some(state) = found.cell(cell) else { return Ok(None) };
         let Stand::At(score) = Stand::of(cell.kind, &state.live) else { return Ok(None) };
-        self.partition.with_order(self.txn, key, cell.kind, |order| order.place(score, &cell.name))
+        self.with_order(key, cell.kind, |order| order.place(score, &cell.name))
     }
 
     /// The places of those with a name in this range, if all have one score. Costs as [`Keys::at_places`] does.
@@ -349,7 +452,7 @@ impl<'a, 's> Keys<'a, 's> {
         kind: CellKind,
         (least, greatest): (Bound<&[u8]>, Bound<&[u8]>),
     ) -> Result<Option<Range<u64>>, StoreError> {
-        self.partition.with_order(self.txn, key, kind, |order| order.named(least, greatest))
+        self.with_order(key, kind, |order| order.named(least, greatest))
     }
 
     /// The places of those with a score in this range. Costs as [`Keys::at_places`] does.
@@ -362,7 +465,7 @@ impl<'a, 's> Keys<'a, 's> {
         least: Bound<f64>,
         greatest: Bound<f64>,
     ) -> Result<Range<u64>, StoreError> {
-        self.partition.with_order(self.txn, key, CellKind::Score, |order| order.between(least, greatest))
+        self.with_order(key, CellKind::Score, |order| order.between(least, greatest))
     }
 }
 

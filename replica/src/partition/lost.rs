@@ -211,7 +211,7 @@ mod tests {
 
     fn hear(partition: &mut Partition, from: NodeId, clock: &Context) {
         let note = ClockNote { ask: false, counts_you: true, retired: None, placement: 0, serves: true };
-        partition.hear(from, clock.clone(), note);
+        partition.hear(from, clock.clone(), note, 0);
     }
 
     /// Looks through what is remembered so often that all is done which can be; is something remembered still?

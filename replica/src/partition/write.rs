@@ -1,6 +1,7 @@
 //! Operations: which dots to replace, which to add. Everything else about a type is in how it is read.
 
-use crdt::{Content, Decimal, Hlc, Tallies, reading};
+use crdt::rules::{Label, number};
+use crdt::{Content, Hlc, Tallies, reading};
 
 use crate::id::{Actor, Context, Dot, Entry, Seen};
 use crate::message::Change;
@@ -14,10 +15,12 @@ use crate::record::value_bytes;
 use crate::store::{StoreError, Txn};
 
 /// What a write puts in the place of what it has seen.
-enum Put<'a> {
+pub(super) enum Put<'a> {
     Value(&'a [u8]),
     Member,
     Nothing,
+    /// Nothing, and no increment is cancelled: a counter that goes on elsewhere survives whole.
+    Expired,
 }
 
 /// When something is written.
@@ -27,11 +30,24 @@ pub(crate) struct Moment {
     pub(crate) at: Hlc,
     /// By this machine's clock, in milliseconds since 1970: what deadlines go by, here as where they are read.
     pub(crate) wall_ms: u64,
+    /// Does the writer lack what the owners have?
+    pub(crate) is_blind: bool,
+    /// Is it a sweep? Its [`Write::RemoveKey`] removes only what has expired by `wall_ms`.
+    pub(crate) sweep: Option<Sweep>,
+}
+
+/// Why a sweep may remove what has expired.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Sweep {
+    /// Every owner has been heard since.
+    AllHeard,
+    /// An owner is silent, and the grace period is over.
+    AfterGrace,
 }
 
 /// A write in the making: what it did so far.
 pub(crate) struct Writing {
-    moment: Moment,
+    pub(super) moment: Moment,
     pub(crate) changes: Vec<Change>,
     pub(crate) written: Written,
     pub(super) notes: Notes,
@@ -128,9 +144,8 @@ impl Partition {
         })
     }
 
-    /// Changes one key, if it is of this kind or there is none. What has ended is removed first, and what is left
-    /// without a key loses its deadline.
-    fn change_key(
+    /// Changes one key, if it is of this kind or there is none. What has expired is removed first.
+    pub(super) fn change_key(
         &mut self,
         txn: &mut Txn<'_>,
         key: &[u8],
@@ -140,16 +155,17 @@ impl Partition {
     ) -> Result<(), Failure> {
         let events = writing.changes.len();
         let mut open = self.open(txn, key)?;
-        let has_ended = self.deadline_ms(txn, &open)?.is_some_and(|deadline_ms| deadline_ms <= writing.now_ms());
-        // What has ended is removed only if the write is carried out; one that takes every kind of key is.
-        let before = (has_ended && wanted.is_some()).then(|| (txn.mark(), self.meta.clone(), self.dirty));
-        if has_ended {
-            self.remove_key(txn, &mut open, writing)?;
-            writing.written.changed = 0;
-            writing.notes.add(key, Noted::Ended);
+        let mut ttls = self.ttls(txn, &open)?;
+        let due = ttls.take_if(|ttls| ttls.passed(writing.now_ms()) > 0);
+        // What has expired is removed only if the write is executed; one that takes every kind of key is.
+        let undo = (due.is_some() && wanted.is_some()).then(|| (txn.mark(), self.meta.clone(), self.dirty));
+        if let Some(due) = due {
+            self.expire(txn, &mut open, &due, writing)?;
+            ttls = self.ttls(txn, &open)?;
         }
+        let before = Self::before_write(&open, ttls.as_ref(), writing);
         if let Err(refused) = check_kind(&open, wanted).and_then(|()| change(self, txn, &mut open, writing)) {
-            if let Some((mark, meta, dirty)) = before {
+            if let Some((mark, meta, dirty)) = undo {
                 txn.go_back(&mark);
                 (self.meta, self.dirty) = (meta, dirty);
                 self.ends.get_mut().clear();
@@ -161,13 +177,7 @@ impl Partition {
             // What is stored says all there is to say.
             return Ok(());
         }
-        // A deadline that was there without a key, as a merge may leave one, is not the new key's.
-        if open.record.has_deadline && !(open.was_present && open.record.is_present()) {
-            let cell = self.load_cell(txn, &open, CellId::deadline())?;
-            if !cell.state.live.is_empty() {
-                self.put(txn, &mut open, cell, &Put::Nothing, writing);
-            }
-        }
+        self.after_write(txn, &mut open, &before, writing)?;
         self.close(txn, open);
         Ok(())
     }
@@ -181,6 +191,9 @@ impl Partition {
     ) -> Result<(), Failure> {
         match write {
             Write::Set(value) => self.set(txn, open, value, writing)?,
+            Write::Put(CellKind::Deadline, cells) if cells.iter().all(|(name, _)| name.0.is_empty()) => {
+                cells.iter().try_for_each(|(_, text)| self.set_ttl(txn, open, &text.0, writing))?;
+            }
             Write::Put(kind, cells) => {
                 for (name, value) in cells {
                     let cell = self.load_cell(txn, open, CellId { kind: *kind, name: name.0.clone() })?;
@@ -225,7 +238,8 @@ impl Partition {
             Write::RemoveObserved(id, observed) => {
                 self.put_observed(txn, open, id, &[], observed, writing)?;
             }
-            Write::RemoveKey => self.remove_key(txn, open, writing)?,
+            Write::RemoveKey if writing.moment.sweep.is_some() => {}
+            Write::RemoveKey => self.remove_key(txn, open, &Put::Nothing, writing)?,
             Write::Clear | Write::Call(_) => return Err(Failure::NotOfOneKey),
         }
         Ok(())
@@ -240,7 +254,7 @@ impl Partition {
         writing: &mut Writing,
     ) -> Result<(), StoreError> {
         if open.record.cells > 0 {
-            self.remove_key(txn, open, writing)?;
+            self.remove_key(txn, open, &Put::Nothing, writing)?;
         }
         let cell = self.load_cell(txn, open, CellId::value())?;
         writing.written.changed = 1;
@@ -249,10 +263,66 @@ impl Partition {
     }
 
     /// Replaces everything live in a cell.
-    fn put(&mut self, txn: &mut Txn<'_>, open: &mut OpenKey, cell: OpenCell, put: &Put<'_>, writing: &mut Writing) {
+    pub(super) fn put(
+        &mut self,
+        txn: &mut Txn<'_>,
+        open: &mut OpenKey,
+        cell: OpenCell,
+        put: &Put<'_>,
+        writing: &mut Writing,
+    ) {
         let seen: Context = cell.state.live.dots().copied().collect();
-        let content = self.content(&cell, &seen, put, &[]);
+        self.put_over(txn, open, cell, (put, None), seen, writing);
+    }
+
+    /// Replaces these dots of a cell. A value gets the label, or else that of a blind write if it is one.
+    pub(super) fn put_over(
+        &mut self,
+        txn: &mut Txn<'_>,
+        open: &mut OpenKey,
+        cell: OpenCell,
+        (put, label): (&Put<'_>, Option<Label<Actor>>),
+        seen: Context,
+        writing: &mut Writing,
+    ) {
+        let mut content = self.content(&cell, &seen, put, &[]);
+        let may_count = matches!(cell.id.kind, CellKind::Value | CellKind::Field | CellKind::Score);
+        let label = label.or((writing.moment.is_blind && may_count).then_some(Label::Blind));
+        if let (Some(label), Some(content @ Content::Value { .. })) = (label, &mut content) {
+            label.attach(&self.mint(), content);
+        }
         self.change(txn, open, cell, content, seen, writing);
+    }
+
+    /// Replaces the winner of a string and its equals with a value that was computed from it. Other siblings stay.
+    pub(super) fn edit(
+        &mut self,
+        txn: &mut Txn<'_>,
+        open: &mut OpenKey,
+        value: &[u8],
+        writing: &mut Writing,
+    ) -> Result<(), StoreError> {
+        let cell = self.load_cell(txn, open, CellId::value())?;
+        let live = &cell.state.live;
+        let winner = reading::siblings(live).into_iter().next();
+        let entry = winner
+            .as_ref()
+            .and_then(|it| Some((it.dot, live.get(it.dot)?)))
+            .filter(|(dot, it)| !number::is_increment(dot, it));
+        let base = entry.and_then(|(dot, entry)| number::value(dot, entry));
+        let is_counter = entry.is_none_or(|(dot, entry)| number::is_base(dot, entry));
+        let is_replaced = |(dot, entry): &(&Dot, &Entry)| match number::value(dot, entry) {
+            Some(text) => {
+                Some(text) == base
+                    || (!number::is_base(dot, entry) && winner.as_ref().is_some_and(|it| it.value == text))
+            }
+            None => is_counter,
+        };
+        let seen = live.iter().filter(is_replaced).map(|(dot, _)| *dot).collect();
+        let label = Some(Label::Blind).filter(|blind| entry.is_some_and(|(dot, entry)| blind.is_on(dot, entry)));
+        writing.written.changed += u64::from(!cell.was_present);
+        self.put_over(txn, open, cell, (&Put::Value(value), label), seen, writing);
+        Ok(())
     }
 
     /// Is this there already, by an event that can stand for another one?
@@ -260,7 +330,7 @@ impl Partition {
         let says = match put {
             Put::Value(bytes) => Content::Value { bytes: bytes.to_vec(), seen: Vec::new() },
             Put::Member => Content::Member,
-            Put::Nothing => return false,
+            Put::Nothing | Put::Expired => return false,
         };
         let stays = self.unshown(cell, &says);
         writing.written.own.context.extend(stays);
@@ -298,79 +368,28 @@ impl Partition {
         Ok(())
     }
 
-    fn increment(
-        &mut self,
-        txn: &mut Txn<'_>,
-        open: &mut OpenKey,
-        id: &CellId,
-        by: i64,
-        writing: &mut Writing,
-    ) -> Result<(), Failure> {
-        let cell = self.load_cell(txn, open, id.clone())?;
-        let now = match reading::winner(&cell.state.live) {
-            Some(value) => reading::parse_integer(&value).ok_or(Failure::NotAnInteger)?,
-            None => 0,
-        };
-        let number = now.checked_add(by).ok_or(Failure::Overflow)?;
-        self.add(txn, open, cell, by.into(), number.into(), writing);
-        writing.written.number = Some(number);
-        Ok(())
-    }
-
-    /// The same where there are digits behind the point.
-    fn increment_by(
-        &mut self,
-        txn: &mut Txn<'_>,
-        open: &mut OpenKey,
-        id: &CellId,
-        by: Decimal,
-        writing: &mut Writing,
-    ) -> Result<(), Failure> {
-        let cell = self.load_cell(txn, open, id.clone())?;
-        let now = match reading::winner(&cell.state.live) {
-            Some(value) => Decimal::canonical(&value).ok_or(Failure::NotAnInteger)?,
-            None => Decimal::default(),
-        };
-        let number = now.checked_add(by).ok_or(Failure::Overflow)?;
-        self.add(txn, open, cell, by, number, writing);
-        Ok(())
-    }
-
-    fn add(
-        &mut self,
-        txn: &mut Txn<'_>,
-        open: &mut OpenKey,
-        cell: OpenCell,
-        by: Decimal,
-        sum: Decimal,
-        writing: &mut Writing,
-    ) {
-        // A run's total can end before the number does; the number is then written afresh over what is seen.
-        match reading::tallies(&cell.state.live).increment(&self.mint(), by) {
-            Some((tally, replaced)) => {
-                let seen = replaced.into_iter().collect();
-                self.change(txn, open, cell, Some(Content::Tally(tally)), seen, writing);
-            }
-            None => self.put(txn, open, cell, &Put::Value(sum.to_string().as_bytes()), writing),
-        }
-    }
-
     /// A string is removed as a cell; anything else as one event over the whole key, which costs the other
     /// replicas one event however many cells there are.
-    fn remove_key(&mut self, txn: &mut Txn<'_>, open: &mut OpenKey, writing: &mut Writing) -> Result<(), StoreError> {
+    pub(super) fn remove_key(
+        &mut self,
+        txn: &mut Txn<'_>,
+        open: &mut OpenKey,
+        put: &Put<'_>,
+        writing: &mut Writing,
+    ) -> Result<(), StoreError> {
         if open.record.is_present() {
             writing.written.changed += 1;
         }
         if open.record.cells == 0 {
             let cell = self.load_cell(txn, open, CellId::value())?;
             if !cell.state.live.is_empty() {
-                self.put(txn, open, cell, &Put::Nothing, writing);
+                self.put(txn, open, cell, put, writing);
             }
             return Ok(());
         }
         let mut seen = self.meta.clock.clone();
         seen.union(&open.record.residual);
-        let resets = self.see_cells(txn, open, &mut seen)?;
+        let resets = self.see_cells(txn, open, put, &mut seen)?;
         let change = Change { place: Place::Key(open.key.clone()), dot: self.mint(), entry: None, seen };
         self.remove_range(txn, open, &change.seen)?;
         self.count_in(txn, change.dot, &change.place);
@@ -390,7 +409,7 @@ impl Partition {
         let mut resets = Vec::new();
         for key in self.keys(txn)? {
             let open = self.open(txn, &key)?;
-            resets.push((key, self.see_cells(txn, &open, &mut seen)?));
+            resets.push((key, self.see_cells(txn, &open, &Put::Nothing, &mut seen)?));
         }
         let change = Change { place: Place::Partition, dot: self.mint(), entry: None, seen };
         self.remove_everything(txn, &change.seen)?;
@@ -411,13 +430,14 @@ impl Partition {
         &self,
         txn: &Txn<'_>,
         open: &OpenKey,
+        put: &Put<'_>,
         seen: &mut Context,
     ) -> Result<Vec<(CellId, Vec<Seen>)>, StoreError> {
         let mut resets = Vec::new();
         for id in self.cell_ids(txn, open)? {
             let cell = self.load_cell(txn, open, id)?;
             seen.extend(cell.state.live.dots().copied());
-            if let Some(Content::Reset { seen }) = self.content(&cell, seen, &Put::Nothing, &[]) {
+            if let Some(Content::Reset { seen }) = self.content(&cell, seen, put, &[]) {
                 resets.push((cell.id, seen));
             }
         }
@@ -442,27 +462,28 @@ impl Partition {
     /// still needs, and those an event not yet known everywhere might.
     fn content(&self, cell: &OpenCell, seen: &Context, put: &Put<'_>, noted: &[Seen]) -> Option<Content<Actor>> {
         let mut marks = Vec::new();
-        let is_of_counters =
-            |content: &Content<Actor>| matches!(content, Content::Tally(_)) || !content.seen().is_empty();
+        let is_of_counters = |content: &Content<Actor>| {
+            matches!(content, Content::Tally(_)) || content.seen().iter().any(|seen| seen.mark.upto > 0)
+        };
         if cell.state.live.iter().any(|(_, entry)| is_of_counters(&entry.content)) || !noted.is_empty() {
-            marks = self.marks(cell, seen, noted);
+            marks = self.marks(cell, seen, noted, !matches!(put, Put::Expired));
         }
         match put {
             Put::Value(bytes) => Some(Content::Value { bytes: bytes.to_vec(), seen: marks }),
             Put::Member => Some(Content::Member),
-            Put::Nothing if marks.is_empty() => None,
-            Put::Nothing => Some(Content::Reset { seen: marks }),
+            Put::Nothing | Put::Expired if marks.is_empty() => None,
+            Put::Nothing | Put::Expired => Some(Content::Reset { seen: marks }),
         }
     }
 
-    fn marks(&self, cell: &OpenCell, seen: &Context, noted: &[Seen]) -> Vec<Seen> {
+    fn marks(&self, cell: &OpenCell, seen: &Context, noted: &[Seen], cancels: bool) -> Vec<Seen> {
         let live = &cell.state.live;
         let replaced = || live.iter().filter(|(dot, _)| seen.contains(dot));
         let tallies_of = |(dot, entry): (&'_ Dot, &'_ Entry)| match &entry.content {
             Content::Tally(tally) => Some((*dot, *tally)),
             _ => None,
         };
-        let gone: Vec<_> = replaced().filter_map(tallies_of).collect();
+        let gone: Vec<_> = replaced().filter(|_| cancels).filter_map(tallies_of).collect();
         let open_marks = replaced()
             .flat_map(|(dot, entry)| entry.content.seen().iter().filter(move |mark| !self.is_done(dot, mark)));
         let wanted = Tallies::new(gone.iter().map(|(dot, tally)| (dot, tally)), open_marks.chain(noted)).reset();
@@ -479,7 +500,7 @@ impl Partition {
     }
 
     /// Mints the event, applies it and stores the cell.
-    fn change(
+    pub(super) fn change(
         &mut self,
         txn: &mut Txn<'_>,
         open: &mut OpenKey,

@@ -9,7 +9,7 @@ use tokio::time::{Instant, timeout_at};
 
 use crate::command::arguments::parse_float;
 use crate::command::blocking::AGAIN;
-use crate::command::expiry::{Deadline, put_deadline};
+use crate::command::expiry::Deadline;
 use crate::command::keys::{Listed, Walk};
 use crate::command::refusal::Done;
 use crate::command::requests::{CELLS_TIMES_KEY_BYTES, call};
@@ -67,7 +67,7 @@ pub(super) static COMMANDS: &[Command] = &[
         WRITE,
         ONE_KEY,
         "dot",
-        "key PICK n | LWW | MIN | MAX | VALUE v [FIELD f], or key TYPE t: decides between the siblings, or the types, there are.",
+        "key PICK n | LWW | MIN | MAX | BITOR | VALUE v [FIELD f], or key TYPE t: decides between the siblings, or the types, there are.",
         resolve,
     ),
     here(
@@ -195,10 +195,11 @@ fn shown_member(cell: CellId, found: &Found) -> CellId {
 
 /// The siblings of a cell under their context; and the types of its key, if it has several at once.
 pub(super) fn seen(found: &Found, key: &[u8], cell: &CellId, node: &Node) -> Reply {
-    let mut seen = match (found.cell(cell), found.kind) {
-        (Some(state), _) => answer(node.seals.seal(&Observed::of(state), key, cell), siblings(&state.live, cell, node)),
-        (None, Some(kind)) if cell.kind == CellKind::Value && kind != CellKind::Value => Reply::wrong_type(),
-        (None, _) => answer(Reply::Null, Vec::new()),
+    let is_other_type = cell.kind == CellKind::Value && found.kind.is_some_and(|kind| kind != CellKind::Value);
+    let mut seen = match found.cell(cell) {
+        _ if is_other_type => Reply::wrong_type(),
+        Some(state) => answer(node.seals.seal(&Observed::of(state), key, cell), siblings(&state.live, cell, node)),
+        None => answer(Reply::Null, Vec::new()),
     };
     if found.kinds_present > 1 {
         let types: Vec<&str> = found.kinds().map(type_name).collect();
@@ -297,7 +298,10 @@ fn set_there(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node
     }
     let written = keys.write(key, &write)?;
     if let Some(ends_ms) = ends_ms {
-        put_deadline(keys, key, ends_ms)?;
+        // Siblings that the context has not seen keep their own TTLs.
+        let found = keys.read(key, &Read::Cells(vec![cell.clone()]))?;
+        let siblings = found.cell(&cell).into_iter().flat_map(|cell| cell.live.dots().copied());
+        keys.expire_only(key, &siblings.filter(|dot| written.own.context.contains(dot)).collect::<Vec<_>>(), ends_ms)?;
         keys.note(key, "expire");
     }
     Ok(Reply::Array(vec![node.seals.seal(&written.own, key, &cell), Reply::Integer(written.siblings as i64)]))
@@ -329,7 +333,13 @@ fn resolve(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>)
     let weigh = |value: &Vec<u8>| parse_float(value).unwrap_or(f64::NAN);
     let by_weight = |x: &&Vec<u8>, y: &&Vec<u8>| weigh(x).total_cmp(&weigh(y));
     let are_numbers = siblings.iter().all(|value| parse_float(value).is_some());
+    let mut joined = Vec::new();
     let chosen = match how.as_str() {
+        "BITOR" => {
+            joined.resize(siblings.iter().map(Vec::len).max().unwrap_or(0), 0);
+            siblings.iter().for_each(|bits| joined.iter_mut().zip(bits).for_each(|(all, one)| *all |= one));
+            Some(&joined)
+        }
         "LWW" => siblings.first(),
         "MIN" if are_numbers => siblings.iter().min_by(by_weight),
         "MAX" if are_numbers => siblings.iter().max_by(by_weight),

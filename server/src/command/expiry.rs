@@ -1,9 +1,8 @@
-//! How long keys live: a deadline per key, a cell of its own. Of concurrent deadlines the latest counts; PERSIST beats
-//! them.
+//! Commands that set and read TTLs. [`crdt::rules::Ttls`] says how concurrent ones merge.
 
 use std::sync::Arc;
 
-use replica::{ByteString, CellId, CellKind, Found, Keys, NEVER, Read, Write};
+use replica::{ByteString, CellKind, Found, Keys, NEVER, Read, Write};
 
 use crate::command::refusal::{Done, Refused};
 use crate::command::values::exists;
@@ -178,8 +177,7 @@ fn pexpiretime(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node
 }
 
 fn left(arguments: &Arguments<'_>, session: &Session, node: &Node, of: fn(u64, u64) -> u64) -> Step {
-    let what = Read::Cells(vec![CellId::deadline()]);
-    read(session, node, arguments.get(1), what, move |found: Found| match (found.kind, found.deadline_ms) {
+    read(session, node, arguments.get(1), Read::Summary, move |found: Found| match (found.kind, found.deadline_ms) {
         (None, _) => Reply::Integer(-2),
         (Some(_), None) => Reply::Integer(-1),
         (Some(_), Some(at_ms)) => Reply::Integer(of(at_ms, crate::node::wall_ms()) as i64),

@@ -7,6 +7,7 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use crdt::reading;
+use crdt::rules::{Ttls, number};
 use replica::{
     ByteString, Capabilities, CellId, CellKind, Failure, Found, KeyHash, Keys, Operation, Position, Read, Start,
 };
@@ -20,7 +21,7 @@ use crate::command::{
 use crate::gather::Step;
 use crate::node::Node;
 use crate::procedures::{self, Call};
-use crate::resp::Reply;
+use crate::resp::{Reply, parse_integer};
 use crate::session::Session;
 use crate::stream::{self, EntryId, group};
 
@@ -29,7 +30,7 @@ const PAGE_CELLS: usize = 1_000;
 const PAGE_BYTES: usize = 256 * 1024;
 
 /// The kinds of cells, in the order in which they are exported, with their names in these commands.
-const KINDS: [(CellKind, &str); 7] = [
+const KINDS: [(CellKind, &str); 8] = [
     (CellKind::Value, "string"),
     (CellKind::Member, "set"),
     (CellKind::Field, "hash"),
@@ -37,6 +38,7 @@ const KINDS: [(CellKind, &str); 7] = [
     (CellKind::Item, "list"),
     (CellKind::Entry, "stream"),
     (CellKind::Note, "groups"),
+    (CellKind::Deadline, "ttls"),
 ];
 
 pub(super) static COMMANDS: &[Command] = &[
@@ -75,7 +77,7 @@ pub(crate) fn kind_named(name: &[u8]) -> Option<CellKind> {
 }
 
 fn kind_at(arguments: &Arguments<'_>, at: usize) -> Result<CellKind, Reply> {
-    let unknown = || Reply::error("ERR the type is one of string, set, hash, zset, list, stream and groups");
+    let unknown = || Reply::error("ERR the type is one of string, set, hash, zset, list, stream, groups and ttls");
     kind_named(arguments.get(at)).ok_or_else(unknown)
 }
 
@@ -114,16 +116,17 @@ pub(super) fn page_in(found: &Found) -> Result<Page, Reply> {
 }
 
 /// Replies with `more` (1 if cells may follow), `expires` (Unix time in ms, or nil) and `cells`: type, name, and the
-/// values with the winner last.
-fn export(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, _: &Arc<Node>) -> Done {
+/// values with the winner last. If the parts of a key expire at different times, `expires` is nil and [`own_ttls`] is a cell.
+fn export(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) -> Done {
     let after = match arguments.len() {
         2 => None,
         4 => Some((kind_at(arguments, 2)?, arguments.get(3))),
         _ => return Err(Reply::syntax_error().into()),
     };
     let key = arguments.get(1);
-    let found = keys.read(key, &Read::Cells(if after.is_none() { vec![CellId::value()] } else { Vec::new() }))?;
-    let (mut cells, mut bytes, mut is_full) = (Vec::new(), 0, false);
+    let found = keys.read(key, &Read::Cells(vec![CellId::value()]))?;
+    let (mut cells, mut bytes, mut is_full, mut failed) = (Vec::new(), 0, false, None);
+    let ttls = own_ttls(&found);
     for (kind, kind_name) in KINDS {
         let start = match after {
             Some((last, name)) if last == kind => Start::After(name),
@@ -131,7 +134,15 @@ fn export(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, _: &Arc<Node>) -> 
             _ => Start::First,
         };
         let mut add = |name: &[u8], cell: &replica::CellState| {
-            let values = reading::siblings(&cell.live).into_iter().rev().map(|it| Reply::bulk(it.value.into_owned()));
+            let values: Vec<Vec<u8>> = match group::marks_in(name, cell).filter(|_| kind == CellKind::Note) {
+                Some(marks) => {
+                    let late = marks.late(key, keys, &node.searches).map_err(|why| failed = Some(why));
+                    vec![marks.for_copy(late.unwrap_or_default()).0]
+                }
+                None if kind == CellKind::Deadline => ttls.clone().unwrap_or_default(),
+                None => reading::siblings(&cell.live).into_iter().rev().map(|it| it.value.into_owned()).collect(),
+            };
+            let values = values.into_iter().map(Reply::bulk);
             let cell = Reply::Array([Reply::bulk(kind_name), Reply::copied(name)].into_iter().chain(values).collect());
             bytes += cell.size_bytes();
             cells.push(cell);
@@ -139,7 +150,9 @@ fn export(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, _: &Arc<Node>) -> 
             if is_full { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
         };
         match kind {
-            CellKind::Value => drop(found.of(kind).try_for_each(|(name, cell)| add(name, cell))),
+            CellKind::Value | CellKind::Deadline if start != Start::First => {}
+            CellKind::Deadline if ttls.is_none() => {}
+            CellKind::Value | CellKind::Deadline => drop(found.of(kind).try_for_each(|(name, cell)| add(name, cell))),
             CellKind::Note if has_notes(key, keys)? => keys.walk_charged(key, kind, start, &mut add)?,
             _ if found.counts.of(kind) > 0 => keys.walk_charged(key, kind, start, &mut add)?,
             _ => {}
@@ -148,7 +161,8 @@ fn export(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, _: &Arc<Node>) -> 
             break;
         }
     }
-    let expires = found.deadline_ms.map(|at_ms| i64::try_from(at_ms).unwrap_or(i64::MAX));
+    failed.map_or(Ok(()), Err)?;
+    let expires = found.deadline_ms.filter(|_| ttls.is_none()).map(|at_ms| i64::try_from(at_ms).unwrap_or(i64::MAX));
     Ok(Reply::map([
         (Reply::bulk("more"), Reply::Integer(is_full.into())),
         (Reply::bulk("expires"), expires.into()),
@@ -156,7 +170,36 @@ fn export(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, _: &Arc<Node>) -> 
     ]))
 }
 
-/// Has the key any notes? A walk finds those of an expired key too, and a read does not.
+/// The expiry times of a string's values, the winner last, and then that of the rest of the key; 0 for none. Nothing if one
+/// time does for all.
+fn own_ttls(found: &Found) -> Option<Vec<Vec<u8>>> {
+    let (ttls, string) = (Ttls::of(&found.cell(&CellId::deadline())?.live), &found.cell(&CellId::value())?.live);
+    let of =
+        |it: reading::Sibling<'_, _>| match string.get(it.dot).is_some_and(|entry| number::is_increment(it.dot, entry))
+        {
+            true => ttls.key_ms(),
+            false => ttls.value_ms(it.dot, it.at),
+        };
+    let mut times: Vec<Option<u64>> = reading::siblings(string).into_iter().rev().map(of).collect();
+    times.push(if found.kinds_present > 1 { ttls.key_ms() } else { found.deadline_ms });
+    let text = |ms: &Option<u64>| ms.unwrap_or(0).to_string().into_bytes();
+    times.iter().any(|ms| *ms != found.deadline_ms).then(|| times.iter().map(text).collect())
+}
+
+/// Sets the expiry times that [`own_ttls`] gave.
+fn import_ttls(key: &[u8], times: &[ByteString], keys: &mut Keys<'_, '_>) -> Done {
+    let found = keys.read(key, &Read::Cells(vec![CellId::value()]))?;
+    let siblings = found.cell(&CellId::value()).map_or(Vec::new(), |cell| reading::siblings(&cell.live));
+    let parts = siblings.iter().rev().map(|it| vec![*it.dot]).chain((found.kinds_present > 1).then(Vec::new));
+    for (values, time) in parts.zip(times) {
+        if let Some(at_ms) = parse_integer(&time.0).filter(|at_ms| *at_ms > 0) {
+            keys.expire_only(key, &values, at_ms.unsigned_abs())?;
+        }
+    }
+    Ok(Reply::ok())
+}
+
+/// Has the key any notes?
 fn has_notes(key: &[u8], keys: &Keys<'_, '_>) -> Result<bool, Refused> {
     let Some(name) = keys.outermost(key, CellKind::Note, Start::First)? else { return Ok(false) };
     let first = Read::Cells(vec![CellId { kind: CellKind::Note, name }]);
@@ -166,12 +209,13 @@ fn has_notes(key: &[u8], keys: &Keys<'_, '_>) -> Result<bool, Refused> {
 /// An element of a list is appended, whatever its name: positions contain dots.
 fn import(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) -> Done {
     let (key, kind, name) = (arguments.get(1), kind_at(arguments, 2)?, arguments.get(3));
-    let values: Vec<ByteString> = arguments.skip(4).map(ByteString::from).collect();
+    let mut values: Vec<ByteString> = arguments.skip(4).map(ByteString::from).collect();
     let is_valid = |value: &ByteString| match kind {
         CellKind::Value => name.is_empty(),
         CellKind::Score => parse_float(&value.0).is_some_and(|score| !score.is_nan()),
         CellKind::Entry => EntryId::from_name(name).is_some() && stream::unpack(&value.0).is_some(),
         CellKind::Note => group::is_note(name),
+        CellKind::Deadline => name.is_empty() && parse_integer(&value.0).is_some(),
         _ => true,
     };
     if values.is_empty() != (kind == CellKind::Member) || !values.iter().all(is_valid) {
@@ -179,10 +223,14 @@ fn import(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) 
     }
     let name = match kind {
         CellKind::Item => {
-            let (last, dot) = (keys.outermost(key, kind, Start::Last)?, keys.next_dot());
-            last.map_or_else(|| Position::only(&dot), |last| Position::after(&last, &dot)).into_name()
+            let last = keys.outermost(key, kind, Start::Last)?;
+            Position::pushed_last(last.as_deref(), keys.now(), &keys.next_dot()).into_name()
         }
-        CellKind::Note => name.to_vec(),
+        CellKind::Deadline => return import_ttls(key, &values, keys),
+        CellKind::Note => {
+            values.iter_mut().for_each(|value| *value = group::copied_note(name, value, keys));
+            name.to_vec()
+        }
         _ => check_member(node, name).map(|()| name.to_vec())?,
     };
     keys.put_siblings(key, &CellId { kind, name }, &values)?;

@@ -44,7 +44,7 @@ pub(super) static COMMANDS: &[Command] = &[
         WRITE_FAST,
         ONE_KEY,
         GROUP,
-        "Adds; whole numbers add up, of others the last wins.",
+        "Adds to a field; concurrent increments add up.",
         hincrbyfloat,
     ),
     looks("HRANDFIELD", -2, READ, ONE_KEY, GROUP, "Fields by chance.", hrandfield),
@@ -206,7 +206,7 @@ fn hincrbyfloat(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<N
         return Err(Reply::error("ERR value is NaN or Infinity").into());
     }
     let before = field_of(keys, key, field)?;
-    Ok(add_float(keys, key, CellId::field(field), before, by, "hash value is not a float")?.into())
+    Ok(add_float(keys, node, (key, CellId::field(field)), before, by, "hash value is not a float")?.into())
 }
 
 fn hrandfield(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, _: &Arc<Node>) -> Done {

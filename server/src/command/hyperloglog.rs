@@ -10,9 +10,8 @@ use replica::{Answer, CellId, CellKind, Found, Keys, Operation, Read};
 use sketch::Sketch;
 pub(crate) use sketch::is_redis_sketch;
 
-use crate::command::refusal::{Done, Refused, first_refusal};
-use crate::command::requests::{Asker, call_at, request};
-use crate::command::strings::replace;
+use crate::command::refusal::{Done, Refused, first_refusal, refusal};
+use crate::command::requests::{Asker, call_at, no_owner, request};
 use crate::command::values::of_kind;
 use crate::command::{ALL_KEYS, Arguments, Command, ONE_KEY, READ, WRITE_FAST, WRITE_IN_TURN, check_name, here, there};
 use crate::gather::Step;
@@ -64,7 +63,13 @@ fn value_of(keys: &Keys<'_, '_>, key: &[u8]) -> Result<Option<(Sketch, bool)>, R
     joined(&of_kind(keys, key, CellKind::Value, &Read::Cells(vec![CellId::value()]))?)
 }
 
-fn pfadd(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) -> Done {
+/// Writes a sketch in place of all the siblings that it joins.
+fn put(keys: &mut Keys<'_, '_>, key: &[u8], sketch: &Sketch) -> Result<(), Refused> {
+    keys.write(key, &replica::Write::Put(CellKind::Value, vec![("".into(), sketch.to_bytes().into())]))?;
+    Ok(())
+}
+
+fn pfadd(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, _: &Arc<Node>) -> Done {
     let before = value_of(keys, arguments.get(1))?;
     let mut changes = before.is_none();
     let (mut hll, has_siblings) = before.unwrap_or_default();
@@ -72,7 +77,7 @@ fn pfadd(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) -
         changes |= hll.add(thing);
     }
     if changes || has_siblings {
-        replace(keys, arguments.get(1), hll.to_bytes(), node)?;
+        put(keys, arguments.get(1), &hll)?;
     }
     Ok(Reply::Integer(changes.into()))
 }
@@ -86,6 +91,11 @@ fn together(
 ) -> Step {
     if let Some(refused) = arguments.skip(1).find_map(|key| check_name(node, key).err()) {
         return refused.into();
+    }
+    // A stand-in has only what was added during the cut.
+    if let Some(partition) = arguments.skip(1).map(|key| node.slots.partition_of(key)).find(|it| !node.sees_owner(*it))
+    {
+        return refusal(&no_owner(partition, node), node).into();
     }
     let ask = |key| request(session, node, key, Operation::Read(Read::Cells(vec![CellId::value()])));
     let requests = arguments.skip(1).map(ask).collect();
@@ -124,9 +134,9 @@ fn pfmerge(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -
 }
 
 /// What PFMERGE does at its destination: joined with what is there, that nothing added meanwhile is lost.
-fn join(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) -> Done {
+fn join(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, _: &Arc<Node>) -> Done {
     let (mut hll, _) = value_of(keys, arguments.get(1))?.unwrap_or_default();
     unite(&mut hll, &parse(arguments.get(2))?)?;
-    replace(keys, arguments.get(1), hll.to_bytes(), node)?;
+    put(keys, arguments.get(1), &hll)?;
     Ok(Reply::ok())
 }

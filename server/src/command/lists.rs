@@ -156,10 +156,9 @@ fn push<'e>(
     let mut last = if count == 0 { None } else { keys.outermost(key, CellKind::Item, end.start())? };
     for element in elements_in {
         let dot = keys.next_dot();
-        let position = match (&last, end) {
-            (None, _) => Position::only(&dot),
-            (Some(first), End::Left) => Position::before(first, &dot),
-            (Some(last), End::Right) => Position::after(last, &dot),
+        let position = match end {
+            End::Left => Position::pushed_first(last.as_deref(), keys.now(), &dot),
+            End::Right => Position::pushed_last(last.as_deref(), keys.now(), &dot),
         };
         last = Some(put_at(keys, key, position, element)?);
         count += 1;

@@ -176,11 +176,16 @@ fn know(asked: &mut Request, answer: Answer, node: &Node) -> Option<Answer> {
     let Answer::Found(found) = answer else { return Some(answer) };
     let is_of_owners = found.receipt.nodes(Part::Owner).next().is_some();
     if !is_of_owners && found.kind != Some(CellKind::Value) {
-        let (answered, silent) = (Vec::new(), node.view().replicas(asked.partition).serving.clone());
-        return Some(Answer::Failed(Failure::NoQuorum { needed: 1, answered, silent, may_take_effect: false }));
+        return Some(no_owner(asked.partition, node));
     }
     found.seen.iter().for_each(|seen| asked.session.get_or_insert_default().union(seen));
     None
+}
+
+/// The answer to a request that needs an owner of the partition, when none is in reach.
+pub(super) fn no_owner(partition: PartitionId, node: &Node) -> Answer {
+    let silent = node.view().replicas(partition).serving.clone();
+    Answer::Failed(Failure::NoQuorum { needed: 1, answered: Vec::new(), silent, may_take_effect: false })
 }
 
 /// What has to be asked of the owners before a request that decides by what is there, if anything has: one question for

@@ -7,12 +7,13 @@ mod range;
 
 use std::sync::Arc;
 
-use crdt::Decimal;
+use crdt::rules::Label;
 use replica::{ByteString, CellId, CellKind, Found, Keys, Read, Write};
 
 use crate::command::refusal::{Done, Refused};
 use crate::command::scan::{Collection, scan};
 use crate::command::sets::{Draws, by_chance, drawn};
+use crate::command::strings::increment;
 use crate::command::values::of_kind;
 use crate::command::{
     ALL_BUT_LAST, Arguments, COUNTED, COUNTED_LATER, Command, IN_TURN, KeyPlaces, ONE_KEY, READ, READ_FAST, REMOVE,
@@ -42,7 +43,7 @@ pub(super) static COMMANDS: &[Command] = &[
         zadd,
     )
     .and_there(zadd_there),
-    there("ZINCRBY", 4, WRITE_FAST, ONE_KEY, GROUP, "Adds to a score; whole increments add up.", zincrby),
+    there("ZINCRBY", 4, WRITE_FAST, ONE_KEY, GROUP, "Adds to a score; concurrent increments add up.", zincrby),
     here("ZREM", -3, REMOVE_FAST, ONE_KEY, GROUP, "Removes what is seen of members.", zrem),
     here("ZSCORE", 3, READ_FAST, ONE_KEY, GROUP, "The score of a member.", zscore),
     here("ZMSCORE", -3, READ_FAST, ONE_KEY, GROUP, "The scores of members.", zmscore),
@@ -261,7 +262,10 @@ pub(super) fn zadd_there(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, nod
         if before != Some(to) {
             changed += 1;
             if adding.increments {
-                last = Some(add_score(keys, key, &member.0, before, score)?);
+                last = Some(add_score(keys, node, (key, &member.0), before, score)?);
+            } else if adding.greater || adding.less {
+                let label = if adding.greater { Label::Greatest } else { Label::Least };
+                keys.put_labelled(key, &CellId::score(member.0), &score_text(to).0, label)?;
             } else {
                 keys.write(key, &Write::Put(CellKind::Score, vec![(member, score_text(to))]))?;
             }
@@ -280,15 +284,19 @@ fn score_at(keys: &Keys<'_, '_>, key: &[u8], member: &[u8]) -> Result<Option<f64
     Ok(found.cell(&cell).and_then(|state| score_of(&state.live)))
 }
 
-/// Adds to a score and gives the sum: as an increment, which adds up with concurrent ones, where both are [`Decimal`]s.
-fn add_score(keys: &mut Keys<'_, '_>, key: &[u8], member: &[u8], before: Option<f64>, by: f64) -> Result<f64, Refused> {
-    let sum = before.unwrap_or(0.0) + by;
-    let decimal = |number: f64| Decimal::canonical(&score_text(number).0);
-    let now = before.map_or(Some(Decimal::default()), decimal);
-    match now.zip(decimal(by)).filter(|(now, by)| now.checked_add(*by).is_some()) {
-        Some((_, by)) => keys.write(key, &Write::IncrementBy(CellId::score(member), by))?,
-        None => keys.write(key, &Write::Put(CellKind::Score, vec![(member.into(), score_text(sum))]))?,
-    };
+/// Adds to a score and gives the sum.
+fn add_score(
+    keys: &mut Keys<'_, '_>,
+    node: &Node,
+    (key, member): (&[u8], &[u8]),
+    before: Option<f64>,
+    by: f64,
+) -> Result<f64, Refused> {
+    let (before, cell) = (before.unwrap_or(0.0), CellId::score(member));
+    let sum = before + by;
+    if !(sum.is_finite() && increment(keys, node, (key, &cell), &score_text(before).0, &score_text(by).0)?) {
+        keys.write(key, &Write::Put(CellKind::Score, vec![(member.into(), score_text(sum))]))?;
+    }
     Ok(score_at(keys, key, member)?.unwrap_or(sum))
 }
 
@@ -299,7 +307,7 @@ fn zincrby(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>)
     if (before.unwrap_or(0.0) + by).is_nan() {
         return Err(Reply::error("ERR resulting score is not a number (NaN)").into());
     }
-    Ok(add_score(keys, key, member, before, by)?.into())
+    Ok(add_score(keys, node, (key, member), before, by)?.into())
 }
 
 fn zrem(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {

@@ -3,14 +3,15 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
+use crdt::rules::number;
 use crdt::{Decimal, reading};
-use replica::{Answer, ByteString, CellId, CellKind, Keys, Operation, Read, Write};
+use replica::{Answer, ByteString, Capabilities, CellId, CellKind, Keys, Operation, Read, Write};
 
 use crate::command::arguments::parse_float;
 use crate::command::expiry::{Deadline, deadline_of, put_deadline};
 use crate::command::refusal::{Done, Refused, first_refusal};
 use crate::command::requests::{call, note_all, request, tell_missed};
-use crate::command::values::{exists, string};
+use crate::command::values::{exists, string, winner};
 use crate::command::{
     ALL_KEYS, Arguments, Command, ONE_KEY, PAIRS, READ, READ_FAST, REMOVE_FAST, WRITE, WRITE_FAST, check_name,
     check_value, here, read_kind, shown, there, write,
@@ -43,15 +44,7 @@ pub(super) static COMMANDS: &[Command] = &[
     here("DECR", 2, WRITE_FAST, ONE_KEY, GROUP, "Subtracts 1; concurrent increments add up.", decr),
     here("INCRBY", 3, WRITE_FAST, ONE_KEY, GROUP, "Adds a number; concurrent increments add up.", incrby),
     here("DECRBY", 3, WRITE_FAST, ONE_KEY, GROUP, "Subtracts a number; concurrent increments add up.", decrby),
-    there(
-        "INCRBYFLOAT",
-        3,
-        WRITE_FAST,
-        ONE_KEY,
-        GROUP,
-        "Adds; whole numbers add up, of others the last wins.",
-        incrbyfloat,
-    ),
+    there("INCRBYFLOAT", 3, WRITE_FAST, ONE_KEY, GROUP, "Adds a number; concurrent increments add up.", incrbyfloat),
     here("LCS", -3, READ, super::TWO_KEYS, GROUP, "The longest common subsequence of two values.", lcs),
 ];
 
@@ -263,11 +256,10 @@ fn msetnx(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, _: &Arc<Node>) -> 
     Ok(Reply::Integer(1))
 }
 
-/// Writes a value in the place of what was seen; how long the key lives stays.
+/// Writes a value that was computed from the winner in its place. Other siblings stay, and so does the TTL.
 pub(super) fn replace(keys: &mut Keys<'_, '_>, key: &[u8], value: Vec<u8>, node: &Node) -> Result<(), Refused> {
     check_value(node, &value)?;
-    keys.write(key, &Write::Put(CellKind::Value, vec![(ByteString::default(), ByteString(value))]))?;
-    Ok(())
+    Ok(keys.edit(key, &value)?)
 }
 
 fn append(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) -> Done {
@@ -347,18 +339,17 @@ fn add(arguments: &Arguments<'_>, session: &Session, node: &Arc<Node>, by: Optio
     write(session, node, arguments.get(1), increment, |written| Reply::Integer(written.number.unwrap_or(0)))
 }
 
-fn incrbyfloat(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, _: &Arc<Node>) -> Done {
-    let before = string(keys, arguments.get(1))?;
-    let by = arguments.get(2);
-    Ok(add_float(keys, arguments.get(1), CellId::value(), before, by, "value is not a valid float")?.into())
+fn incrbyfloat(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) -> Done {
+    let (key, by) = (arguments.get(1), arguments.get(2));
+    let before = string(keys, key)?;
+    Ok(add_float(keys, node, (key, CellId::value()), before, by, "value is not a valid float")?.into())
 }
 
-/// Adds to the number in a cell and gives the sum: as an increment, which adds up with concurrent ones, or in the place
-/// of what was seen where one of the two is no [`Decimal`].
+/// Adds to the number in a cell and gives the sum.
 pub(super) fn add_float(
     keys: &mut Keys<'_, '_>,
-    key: &[u8],
-    cell: CellId,
+    node: &Node,
+    (key, cell): (&[u8], CellId),
     before: Option<Vec<u8>>,
     by: &[u8],
     otherwise: &str,
@@ -369,29 +360,39 @@ pub(super) fn add_float(
     if !(now + added).is_finite() {
         return Err(Reply::error("ERR increment would produce NaN or Infinity").into());
     }
-    let added_exactly = decimal(by);
-    let sum = decimal(&before).zip(added_exactly).and_then(|(before, by)| before.checked_add(by));
-    let text = match (sum, whole(&before).zip(whole(by)).and_then(|(before, by)| before.checked_add(by))) {
-        (Some(sum), _) => sum.to_string(),
-        (None, Some(sum)) => sum.to_string(),
-        (None, None) => format!("{}", now + added),
+    // Redis also takes forms that are no number to a merge, such as hexadecimal ones.
+    let plain = |text: &[u8], number: f64| {
+        if number::parse(text).is_some() { text.to_vec() } else { number.to_string().into() }
     };
-    let text = text.into_bytes();
-    match added_exactly.filter(|_| sum.is_some() && Decimal::canonical(&before).is_some()) {
-        Some(by) => keys.write(key, &Write::IncrementBy(cell, by))?,
-        None => keys.write(key, &Write::Put(cell.kind, vec![(ByteString(cell.name), ByteString(text.clone()))]))?,
-    };
-    Ok(text)
+    let by = plain(by, added);
+    if !increment(keys, node, (key, &cell), &before, &by)? {
+        let sum = ByteString(number::sum(&[&plain(&before, now), &by]));
+        keys.write(key, &Write::Put(cell.kind, vec![(ByteString(cell.name.clone()), sum)]))?;
+    }
+    Ok(winner(&keys.read(key, &Read::Cells(vec![cell.clone()]))?, &cell).unwrap_or_default())
 }
 
-fn decimal(text: &[u8]) -> Option<Decimal> {
-    std::str::from_utf8(text).ok()?.parse().ok()
-}
-
-/// One that may be beyond all that a [`Decimal`] holds.
-fn whole(text: &[u8]) -> Option<i128> {
-    let short = decimal(text).filter(|decimal| decimal.is_whole()).map(|decimal| decimal.whole().into());
-    short.or_else(|| std::str::from_utf8(text).ok()?.parse().ok())
+/// Adds to a number so that concurrent increments add up. Gives `false`, and the caller writes the sum instead, if one of
+/// the two is not finite, or if they are not plain decimals and nothing can be concurrent or a node could not read them.
+pub(super) fn increment(
+    keys: &mut Keys<'_, '_>,
+    node: &Node,
+    (key, cell): (&[u8], &CellId),
+    before: &[u8],
+    by: &[u8],
+) -> Result<bool, Refused> {
+    let decimal = |text| std::str::from_utf8(text).ok()?.parse::<Decimal>().ok();
+    let exact = decimal(by).filter(|by| decimal(before).is_none_or(|before| before.checked_add(*by).is_some()));
+    let are_finite = number::parse(before).and(number::parse(by)).is_some();
+    let merges = || are_finite && !keys.is_alone() && node.peers.all_have(Capabilities::LABELS);
+    match exact {
+        Some(by) if Decimal::canonical(before).is_some() || merges() => {
+            drop(keys.write(key, &Write::IncrementBy(cell.clone(), by))?)
+        }
+        None if merges() => keys.add_inexact(key, cell, by)?,
+        _ => return Ok(false),
+    }
+    Ok(true)
 }
 
 fn lcs(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
@@ -415,7 +416,7 @@ fn lcs(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> St
             if found.kind.is_some_and(|kind| kind != CellKind::Value) {
                 return Reply::error("ERR The specified keys must contain string values");
             }
-            values.push(super::values::winner(found, &CellId::value()).unwrap_or_default());
+            values.push(winner(found, &CellId::value()).unwrap_or_default());
         }
         match (&values[..], only_len) {
             ([x, y], _) if (x.len() + 1).saturating_mul(y.len() + 1) > LCS_CELLS => {

@@ -44,6 +44,7 @@ use crate::slots::{self, Slots};
 use crate::slow_log::SlowLog;
 use crate::stats::Stats;
 use crate::stream::LastGiven;
+use crate::stream::progress::Searches;
 use crate::tls::Certificates;
 use crate::token::{self, Seals};
 use crate::tracking::Tracking;
@@ -172,6 +173,7 @@ impl Node {
             latencies: Latencies::default(),
             scales: Scales::default(),
             last_given: LastGiven::default(),
+            searches: Searches::default(),
             cursors: Cursors::new(identity.node, identity.incarnation),
             waiting_clients: WaitingClients::default(),
             tracking: Tracking::default(),

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! 'G'                             -> nothing      there have been groups
-//! 'g' group                       -> Progress     how far the group has come
+//! 'g' group                       -> Progress     how far the group has come, and which entries it has read (progress.rs)
 //! 'c' length:4 group consumer     -> Consumer     length: the group's, big-endian
 //! 'p' length:4 group id:16        -> Delivery     an entry that a consumer was given, and nobody has acknowledged
 //! ```
@@ -18,6 +18,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::config::MAX_NAME_BYTES;
 use crate::stream::EntryId;
+use crate::stream::progress::Marks;
 
 /// How far a group has come.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -90,6 +91,16 @@ fn progress_name(group: &[u8]) -> Vec<u8> {
     [b"g", group].concat()
 }
 
+/// The marks in a note, if it is that of a group's progress.
+pub(crate) fn marks_in(name: &[u8], cell: &CellState) -> Option<Marks> {
+    name.starts_with(b"g").then(|| Marks::of(cell))?
+}
+
+/// The value with which a note of a copied stream is written, once the entries are there.
+pub(crate) fn copied_note(name: &[u8], value: &ByteString, keys: &Keys<'_, '_>) -> ByteString {
+    name.starts_with(b"g").then(|| Marks::adopted(&value.0, keys)).flatten().unwrap_or_else(|| value.clone())
+}
+
 /// The greatest, which is the latest, of what the sides of a partition have noted.
 fn latest<T: DeserializeOwned + Ord>(cell: &CellState) -> Option<T> {
     reading::siblings(&cell.live).iter().filter_map(|sibling| postcard::from_bytes(&sibling.value).ok()).max()
@@ -111,6 +122,11 @@ impl Notes {
     /// Notes how far a group has come.
     pub fn progress(&mut self, group: &[u8], last: EntryId) {
         self.put.push(note(progress_name(group), &Progress { last }));
+    }
+
+    /// Notes which entries a group has read, as [`Marks`] encodes it.
+    pub(crate) fn marks(&mut self, group: &[u8], note: ByteString) {
+        self.put.push((ByteString(progress_name(group)), note));
     }
 
     /// Notes that there are groups: who looks for them often is told so by this one note.
@@ -174,6 +190,12 @@ impl Group<'_> {
     /// [`StoreError`] if a record cannot be read.
     pub fn progress(&self, keys: &Keys<'_, '_>) -> Result<Option<Progress>, StoreError> {
         self.get(progress_name(self.name), keys)
+    }
+
+    /// Which entries it has read; nothing if there is no such group.
+    pub(crate) fn marks(&self, keys: &Keys<'_, '_>) -> Result<Option<Marks>, StoreError> {
+        let id = CellId { kind: CellKind::Note, name: progress_name(self.name) };
+        Ok(keys.read(self.key, &Read::Cells(vec![id.clone()]))?.cell(&id).and_then(Marks::of))
     }
 
     /// One of its consumers.

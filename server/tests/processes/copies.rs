@@ -121,7 +121,11 @@ fn random_commands_with_conflicts_come_back_from_a_backup_and_an_import() {
         siblings.chain(types).chain(empty).for_each(|what| *covered.entry(what).or_default() += 1);
     }
     let kinds: Vec<&str> = covered.keys().map(String::as_str).collect();
-    assert_eq!(kinds, ["empty stream", "groups", "hash", "list", "stream", "string", "types", "zset"], "{covered:?}");
+    assert_eq!(
+        kinds,
+        ["empty stream", "groups", "hash", "list", "stream", "string", "ttls", "types", "zset"],
+        "{covered:?}"
+    );
 }
 
 #[test]

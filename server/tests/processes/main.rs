@@ -20,6 +20,7 @@ mod deploy;
 mod doctor;
 mod drain;
 mod durability;
+mod expiry;
 mod full_disk;
 mod http;
 mod joining;

@@ -4,6 +4,8 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use crdt::rules::number;
+
 use crate::core::coordinate::session::Bringing;
 use crate::core::coordinate::{Awaited, Pending, Share, Task};
 use crate::core::{Core, Now, Step, Until};
@@ -11,7 +13,7 @@ use crate::id::{Actor, Context, Dot, NodeId, PartitionId};
 use crate::message::{KeyState, Ticket};
 use crate::operation::{Answer, ByteString, Failure, Found, Operation, Read, Request, Tells};
 use crate::partition::{KeyView, Moment, Partition};
-use crate::place::CellId;
+use crate::place::{CellId, CellKind};
 use crate::procedure::Procedures;
 use crate::quorum::{Holder, Medium, Need, Part, Receipt, Verdict};
 use crate::record::CellState;
@@ -57,10 +59,10 @@ impl Core {
         if request.tells == Tells::Events {
             slot.show();
         }
-        let found = slot.read(&Txn::new(store, Edits::new()), &request.key, read);
+        let found = slot.read(&Txn::new(store, Edits::new()), &request.key, read, now.wall_ms);
         let receipt = Receipt::read_by(self.me.node);
         Some(match found {
-            Ok(found) => Answer::Found(Found { receipt, ..found }.at(now.wall_ms)),
+            Ok(found) => Answer::Found(Found { receipt, ..found }),
             Err(failure) => Answer::Failed(failure),
         })
     }
@@ -75,7 +77,7 @@ impl Core {
         read: Read,
     ) -> Result<(), Box<(Failure, Vec<u8>, Read)>> {
         let Task { origin, partition, keeps_session, .. } = task;
-        let me = self.me.node;
+        let (me, now_ms) = (self.me.node, step.now.wall_ms);
         let owns = self.part_of(me, partition) == Part::Owner;
         let own = Holder { node: me, part: self.part_of(me, partition), medium: Medium::Memory };
         let can_answer = owns && self.can_be_read(partition);
@@ -84,12 +86,12 @@ impl Core {
         if let Some(receipt) = at_once {
             let looking = self.looking(step, &read);
             let found = self.on_partition(step, partition, |p, txn| {
-                let found = p.read(txn, &key, &read)?;
+                let found = p.read(txn, &key, &read, now_ms)?;
                 looking.carry_out(p, txn, found)
             });
             let seen = self.seen(partition, keeps_session);
             let answer = match found {
-                Ok(found) => Answer::Found(Found { receipt, seen, ..found }.at(step.now.wall_ms)),
+                Ok(found) => Answer::Found(Found { receipt, seen, ..found }),
                 Err(failure) => return Err(Box::new((failure, key, read))),
             };
             self.release(step, Until::Promised(self.batch_of(partition)), origin.answer(answer));
@@ -98,7 +100,12 @@ impl Core {
         let looking = self.looking(step, &read);
         let looked = self.on_partition(step, partition, |p, txn| {
             // Of a whole key, a merge takes what is there by then.
-            let (found, digest, view) = p.look(txn, &key, &read)?;
+            let (mut found, digest, view) = p.look(txn, &key, &read, now_ms)?;
+            // Whether a stand-in holds all of a string shows in its cell.
+            let is_summary = matches!(read, Read::Summary | Read::Call(_));
+            if !owns && is_summary && found.kind == Some(CellKind::Value) {
+                found.cells = p.read(txn, &key, &Read::Cells(vec![CellId::value()]), now_ms)?.cells;
+            }
             let found = looking.carry_out(p, txn, found)?;
             Ok::<_, Failure>((digest, found, view, (p.clock().clone(), p.minted(), !p.clock().has_all_of(&p.ahead))))
         });
@@ -240,7 +247,6 @@ impl Core {
                     Some(view) => Found { cells: view.into_cells(), ..found },
                     None => found,
                 };
-                let found = found.at(step.now.wall_ms);
                 if is_known_in_part(&read, &found, &receipt) {
                     return step.out.push(origin.fail(self.no_quorum(partition, need, Vec::new(), false)));
                 }
@@ -272,16 +278,19 @@ impl Core {
             }
         }
         // What the others know is seen with what they have.
-        let seen = found.seen.map(|_| Box::new(known.clone()));
+        let seen = found.seen.as_ref().map(|_| Box::new(known.clone()));
         let said = self.said_of(step, partition, &read, &view, has_all);
-        let found = view.found().at(step.now.wall_ms);
+        // A few cells do not tell the key's type. If the others have brought nothing new of them, this node's record does.
+        let keeps_summary = matches!(read, Read::Cells(_)) && own_digest == view.digest();
+        let merged = view.found(step.now.wall_ms);
+        let found = if keeps_summary { Found { cells: merged.cells, ..found } } else { merged };
+        if is_known_in_part(&read, &found, &receipt) {
+            return step.out.push(origin.fail(self.no_quorum(partition, need, Vec::new(), false)));
+        }
         let found = match said {
             Ok(said) => Found { seen, said, ..read.pick(found) },
             Err(failure) => return step.out.push(origin.fail(failure)),
         };
-        if is_known_in_part(&read, &found, &receipt) {
-            return step.out.push(origin.fail(self.no_quorum(partition, need, Vec::new(), false)));
-        }
         if need.write_back {
             return self.bring(step, Bringing { origin, deadline_ms, need, partition, found, known, barren });
         }
@@ -323,14 +332,22 @@ impl Core {
     }
 }
 
-/// Did only nodes answer that stand in, without all of the cells that were asked for of what the key shows? What they lack
-/// the owners may have.
-/// (The story: a field that was written during a cut had the others of its hash taken for absent.)
+/// Did only stand-ins answer, with what may be a part of the value? They hold the whole of a cell that was overwritten,
+/// but of a collection or a counter only what was added during the cut.
 fn is_known_in_part(read: &Read, found: &Found, receipt: &Receipt) -> bool {
-    let Read::Cells(asked) = read else { return false };
-    let has = |cell: &CellId| found.cells.iter().any(|(known, _)| known == cell);
-    let of_its_kind = |cell: &&CellId| found.kind == Some(cell.kind);
-    receipt.nodes(Part::Owner).next().is_none() && !asked.iter().filter(of_its_kind).all(has)
+    if receipt.nodes(Part::Owner).next().is_some() {
+        return false;
+    }
+    let is_whole = |id: &CellId| {
+        let cell = found.cell(id).map(|cell| &cell.live).filter(|live| crdt::reading::is_present(live));
+        cell.is_some_and(|live| !live.iter().any(|(dot, entry)| number::is_increment(dot, entry)))
+    };
+    match read {
+        Read::Cells(asked) if asked.iter().any(|id| found.kind == Some(id.kind)) => {
+            !asked.iter().filter(|id| found.kind == Some(id.kind)).all(is_whole)
+        }
+        _ => !is_whole(&CellId::value()),
+    }
 }
 
 /// What a node has minted between two moments.

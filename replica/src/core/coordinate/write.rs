@@ -9,7 +9,7 @@ use crate::core::{Action, Core, Origin, Step};
 use crate::id::{NodeId, PartitionId};
 use crate::message::{Change, Horizon, Message, Ticket};
 use crate::operation::{Answer, Failure, Request, Tells, Write, Written};
-use crate::partition::Order;
+use crate::partition::{Moment, Order};
 use crate::quorum::{Holder, Medium, Need, Nodes, QuorumKind, Receipt};
 
 /// Writes of at least so much are counted by the coordinator: their deltas are long messages.
@@ -42,7 +42,7 @@ impl Core {
             self.refused_to_stand_in += 1;
             return Err(Failure::StandInFull { limit_bytes });
         }
-        let moment = self.moment(step.now);
+        let moment = Moment { is_blind: !self.may_read(partition), ..self.moment(step.now) };
         let procedures = Arc::clone(&self.procedures);
         let order = Order { write, moment, procedures: procedures.as_ref() };
         let outcome = self.on_partition(step, partition, |p, txn| {

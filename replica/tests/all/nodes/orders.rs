@@ -195,7 +195,7 @@ fn what_two_sides_have_written_is_said_of_together() {
 
 /// One that stands in has not what the other has that stands in, and joins it only to say something of it.
 #[test]
-fn those_that_stand_in_say_what_they_have_together_and_keep_nothing_of_it() {
+fn stand_ins_do_not_answer_with_their_part_of_a_collection() {
     let mut nodes = nodes(5);
     nodes.up(&[3]);
     put(&mut nodes, 3, 1, 10);
@@ -203,7 +203,8 @@ fn those_that_stand_in_say_what_they_have_together_and_keep_nothing_of_it() {
     put(&mut nodes, 4, 2, 20);
     nodes.up(&[3, 4]);
     let before = nodes.contents(3);
-    assert_eq!(said(&mut nodes, 3, "all"), "m1=10 m2=20 ");
+    let answer = nodes.ask(3, request("z", Operation::Read(Read::Call("all".into())))).pop().map(|(_, answer)| answer);
+    assert!(matches!(answer, Some(Answer::Failed(replica::Failure::NoQuorum { .. }))), "{answer:?}");
     assert_eq!(nodes.contents(3), before);
     nodes.up(&[0, 1, 2, 3, 4]);
     nodes.pass_time(60);

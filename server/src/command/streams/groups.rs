@@ -5,7 +5,7 @@
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
-use replica::{Answer, ByteString, CellId, CellKind, Keys, Operation, Read, Request, Start};
+use replica::{Answer, ByteString, CellId, CellKind, Context, Keys, Operation, Read, Request};
 
 use super::{Awaited, GROUP, PAGE_ENTRIES, begin, begin_for, invalid_id, last_id, length, shown};
 use crate::budget::Budget;
@@ -19,6 +19,7 @@ use crate::resp::Reply;
 use crate::session::{LastWrite, Quorums, Session};
 use crate::stream::EntryId;
 use crate::stream::group::{Delivery, Group, Notes, groups};
+use crate::stream::progress::Marks;
 
 pub(in crate::command) static COMMANDS: &[Command] = &[
     there(
@@ -135,12 +136,12 @@ fn xgroup(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) 
                     "ERR a node of this cluster is of an earlier release that has no consumer groups: upgrade it first";
                 return Err(Reply::error(text).into());
             }
-            notes.progress(group.name, from);
+            notes.marks(group.name, Marks::skipping(from, keys));
             notes.has_groups();
         }
         "DESTROY" if progress.is_none() => return Ok(Reply::Integer(0)),
         _ if progress.is_none() => return Err(no_consumer_group(&group).into()),
-        "SETID" => notes.progress(group.name, from()?),
+        "SETID" => notes.marks(group.name, Marks::skipping(from()?, keys)),
         "DESTROY" => {
             group.forget(keys, &mut notes)?;
             notes.write(group.key, keys)?;
@@ -371,7 +372,7 @@ fn xreadgroup_there(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &A
     let mut behind = Vec::with_capacity(groups.len());
     for (group, _) in &groups {
         length(keys, group.key)?;
-        behind.push(group.progress(keys)?.ok_or_else(|| {
+        behind.push(group.marks(keys)?.ok_or_else(|| {
             let [key, name] = [group.key, group.name].map(String::from_utf8_lossy);
             let text =
                 format!("NOGROUP No such key '{key}' or consumer group '{name}' in XREADGROUP with GROUP option");
@@ -379,10 +380,10 @@ fn xreadgroup_there(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &A
         })?);
     }
     let mut read = Vec::new();
-    for ((group, from), progress) in groups.into_iter().zip(behind) {
+    for ((group, from), marks) in groups.into_iter().zip(behind) {
         let entries = match from {
             Some(from) => history(&group, from, &wanted, keys)?,
-            None => news(&group, progress.last, &wanted, keys)?,
+            None => news(&group, marks, &wanted, keys, node)?,
         };
         if from.is_some() || !entries.is_empty() {
             read.push((Reply::copied(group.key), Reply::Array(entries)));
@@ -391,19 +392,32 @@ fn xreadgroup_there(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &A
     Ok(if read.is_empty() { Reply::NullArray } else { Reply::Keyed(read) })
 }
 
-/// Gives a consumer the next entries.
-fn news(group: &Group<'_>, last: EntryId, wanted: &Wanted, keys: &mut Keys<'_, '_>) -> Result<Vec<Reply>, Refused> {
-    let (mut ids, mut entries) = (Vec::new(), Vec::new());
-    keys.walk_charged(group.key, CellKind::Entry, Start::After(&last.name().0), &mut |name, cell| {
-        if let Some(id) = EntryId::from_name(name) {
-            ids.push(id);
-            entries.extend(shown(id, cell));
+/// Gives a consumer the next unread entries.
+fn news(
+    group: &Group<'_>,
+    marks: Marks,
+    wanted: &Wanted,
+    keys: &mut Keys<'_, '_>,
+    node: &Node,
+) -> Result<Vec<Reply>, Refused> {
+    let (mut ids, mut entries, mut dots, mut charged) = (Vec::new(), Vec::new(), Context::new(), Ok(()));
+    marks.walk_unread(group.key, keys, &node.searches, &mut |id, cell| {
+        ids.push(id);
+        dots.extend(cell.live.dots().copied());
+        let shown = shown(id, cell);
+        let bytes: usize = shown.as_slice().iter().map(Reply::size_bytes).sum();
+        entries.extend(shown);
+        charged = keys.set_charged_bytes(keys.charged_bytes() + bytes);
+        if charged.is_err() || ids.len() as u64 >= wanted.count {
+            ControlFlow::Break(())
+        } else {
+            ControlFlow::Continue(())
         }
-        if ids.len() as u64 >= wanted.count { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
     })?;
+    charged?;
     let (mut notes, consumer, at_ms) = (Notes::default(), &wanted.consumer, keys.now_ms());
     if let Some(newest) = ids.last() {
-        notes.progress(group.name, *newest);
+        notes.marks(group.name, marks.advanced(*newest, &dots, keys));
     }
     if !ids.is_empty() || group.consumer(&consumer.0, keys)?.is_none() {
         notes.consumer(group.name, &consumer.0, at_ms);

@@ -31,7 +31,7 @@ pub(in crate::command) static COMMANDS: &[Command] = &[here(
 fn xinfo(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) -> Done {
     let (what, key) = (arguments.word(1), arguments.get(2));
     let takes = match what.as_str() {
-        "STREAM" if arguments.len() > 3 => return full(arguments, keys),
+        "STREAM" if arguments.len() > 3 => return full(arguments, keys, node),
         "STREAM" | "GROUPS" => 3,
         "CONSUMERS" => 4,
         _ => {
@@ -49,7 +49,8 @@ fn xinfo(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) -
     match what.as_str() {
         "STREAM" => stream(key, length, groups.len(), keys),
         "GROUPS" => {
-            let each = groups.iter().map(|(name, progress)| group(&Group { key, name }, progress.last, length, keys));
+            let each =
+                groups.iter().map(|(name, progress)| group(&Group { key, name }, progress.last, length, keys, node));
             each.collect::<Result<_, _>>().map(Reply::Array)
         }
         _ => consumers(&Group { key, name: arguments.get(3) }, keys),
@@ -71,7 +72,7 @@ fn known(key: &[u8], keys: &Keys<'_, '_>) -> Result<Known, Refused> {
 const SHOWN_ENTRIES: usize = 10;
 
 /// XINFO STREAM key FULL [COUNT n]; of 0 all are shown.
-fn full(arguments: &Arguments<'_>, keys: &Keys<'_, '_>) -> Done {
+fn full(arguments: &Arguments<'_>, keys: &Keys<'_, '_>, node: &Node) -> Done {
     let key = arguments.get(2);
     let has_count = arguments.len() == 6 && arguments.is(4, "COUNT");
     if !arguments.is(3, "FULL") || !(arguments.len() == 4 || has_count) {
@@ -88,7 +89,8 @@ fn full(arguments: &Arguments<'_>, keys: &Keys<'_, '_>) -> Done {
         entries.extend(EntryId::from_name(name).into_iter().flat_map(|id| shown(id, cell)));
         if entries.len() < most { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
     })?;
-    let each = groups.iter().map(|(name, progress)| full_group(&Group { key, name }, *progress, length, most, keys));
+    let each =
+        groups.iter().map(|(name, progress)| full_group(&Group { key, name }, *progress, length, most, keys, node));
     Ok(Reply::map([
         (Reply::copied(b"length"), Reply::count(length as usize)),
         (Reply::copied(b"last-generated-id"), Reply::bulk(last_id(keys, key)?.unwrap_or(EntryId::MIN).to_string())),
@@ -97,7 +99,14 @@ fn full(arguments: &Arguments<'_>, keys: &Keys<'_, '_>) -> Done {
     ]))
 }
 
-fn full_group(group: &Group<'_>, progress: Progress, length: u64, most: usize, keys: &Keys<'_, '_>) -> Done {
+fn full_group(
+    group: &Group<'_>,
+    progress: Progress,
+    length: u64,
+    most: usize,
+    keys: &Keys<'_, '_>,
+    node: &Node,
+) -> Done {
     let (mut held, mut pending, mut count) = (HashMap::<Vec<u8>, (usize, Vec<Reply>)>::new(), Vec::new(), 0);
     group.deliveries(EntryId::MIN, keys, &mut |id, Delivery { at_ms, times, consumer }| {
         let (id, at, times) = (Reply::bulk(id.to_string()), Reply::Integer(at_ms as i64), Reply::Integer(times as i64));
@@ -120,7 +129,7 @@ fn full_group(group: &Group<'_>, progress: Progress, length: u64, most: usize, k
             (Reply::copied(b"pending"), Reply::Array(own)),
         ])
     });
-    let (read, lag) = read_and_left(group, progress.last, length, keys)?;
+    let (read, lag) = read_and_left(group, progress.last, length, keys, node)?;
     Ok(Reply::map([
         (Reply::copied(b"name"), Reply::copied(group.name)),
         (Reply::copied(b"last-delivered-id"), Reply::bulk(progress.last.to_string())),
@@ -138,9 +147,12 @@ fn read_and_left(
     last: EntryId,
     length: u64,
     keys: &Keys<'_, '_>,
+    node: &Node,
 ) -> Result<(Reply, Reply), Refused> {
     let behind = (Bound::Excluded(&last.name().0[..]), Bound::Unbounded);
     let lag = keys.places_named(group.key, CellKind::Entry, behind)?.map_or(0, |places| places.end - places.start);
+    let late = group.marks(keys)?.map(|marks| marks.late(group.key, keys, &node.searches)).transpose()?;
+    let lag = lag + late.map_or(0, |late| late.len() as u64);
     let read = if last == EntryId::MIN { Reply::Null } else { Reply::count(length.saturating_sub(lag) as usize) };
     Ok((read, Reply::count(lag as usize)))
 }
@@ -165,13 +177,13 @@ fn stream(key: &[u8], length: u64, groups: usize, keys: &Keys<'_, '_>) -> Done {
     ]))
 }
 
-fn group(group: &Group<'_>, last: EntryId, length: u64, keys: &Keys<'_, '_>) -> Done {
+fn group(group: &Group<'_>, last: EntryId, length: u64, keys: &Keys<'_, '_>, node: &Node) -> Done {
     let mut pending = 0;
     group.deliveries(EntryId::MIN, keys, &mut |_, _| {
         pending += 1;
         ControlFlow::Continue(())
     })?;
-    let (read, lag) = read_and_left(group, last, length, keys)?;
+    let (read, lag) = read_and_left(group, last, length, keys, node)?;
     Ok(Reply::map([
         (Reply::copied(b"name"), Reply::copied(group.name)),
         (Reply::copied(b"consumers"), Reply::count(group.consumers(keys)?.len())),

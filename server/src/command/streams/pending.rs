@@ -177,7 +177,7 @@ fn xclaim(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) 
     if let Some(last) = last
         && group.progress(keys)?.is_some_and(|progress| progress.last < last)
     {
-        notes.progress(group.name, last);
+        notes.marks(group.name, crate::stream::progress::Marks::skipping(last, keys));
     }
     if !claimed.is_empty() || group.consumer(arguments.get(3), keys)?.is_none() {
         notes.consumer(group.name, arguments.get(3), now_ms);

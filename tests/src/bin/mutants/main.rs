@@ -3,6 +3,8 @@
 //!
 //! `cargo run --release -p dotted-tests --bin mutants`; with words, those whose names contain one of them.
 
+mod rules;
+
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode};
 
@@ -395,7 +397,7 @@ fn main() -> ExitCode {
         eprintln!("the workspace cannot be copied to {}: {why}", place.display());
         return ExitCode::FAILURE;
     }
-    let chosen: Vec<&Mutant> = MUTANTS.iter().filter(is_chosen).collect();
+    let chosen: Vec<&Mutant> = MUTANTS.iter().chain(rules::RULES).filter(is_chosen).collect();
     for (at, mutant) in chosen.iter().enumerate() {
         let found = try_one(mutant, &place);
         let verdict = match &found {
@@ -490,7 +492,7 @@ mod tests {
     #[test]
     fn every_guard_stands_once_where_it_is_said_to() {
         let root = Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("the workspace");
-        for mutant in MUTANTS {
+        for mutant in MUTANTS.iter().chain(super::rules::RULES) {
             let text = std::fs::read_to_string(root.join(mutant.file)).expect(mutant.file);
             assert_eq!(text.matches(mutant.guard).count(), 1, "{} in {}", mutant.name, mutant.file);
             assert_ne!(mutant.guard, mutant.instead);

@@ -1,0 +1,109 @@
+//! What has expired, for reads: it is hidden at once, and stays in the records until a write or a sweep removes it.
+
+use std::collections::HashMap;
+use std::ops::ControlFlow;
+
+use crdt::reading;
+
+use crate::id::Actor;
+use crate::partition::{OpenKey, Partition};
+use crate::place::{CellId, CellKind};
+use crate::record::CellState;
+use crate::store::{StoreError, Txn};
+
+pub(crate) type Ttls = crdt::rules::Ttls<Actor>;
+
+/// The verdicts on keys with more cells than this are kept, up to so many of them.
+const MANY_CELLS: u64 = 16;
+const VERDICTS: usize = 256;
+
+/// How much of a key has expired.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Expired {
+    Nothing,
+    Part,
+    All,
+}
+
+/// What was found in large keys, by a key's digest and the number of its expiry times that had passed.
+#[derive(Debug, Default)]
+pub(super) struct Verdicts(HashMap<Vec<u8>, ((u64, usize), Expired)>);
+
+/// Takes what has expired out of a cell.
+pub(super) fn hide(ttls: &Ttls, kind: CellKind, cell: &mut CellState, now_ms: u64) {
+    if kind != CellKind::Deadline {
+        ttls.hide(&mut cell.live, kind == CellKind::Value, now_ms);
+    }
+}
+
+impl Partition {
+    /// The TTLs of a key, if it has a TTL cell.
+    pub(super) fn ttls(&self, txn: &Txn<'_>, open: &OpenKey) -> Result<Option<Ttls>, StoreError> {
+        Ok(self.stored_cell(txn, open, &CellId::deadline())?.map(|(cell, _)| Ttls::of(&cell.live)))
+    }
+
+    /// How much of a key has expired. O(1) while no expiry time has passed, else O(cells) once.
+    pub(super) fn expired(
+        &self,
+        txn: &Txn<'_>,
+        open: &OpenKey,
+        ttls: &Ttls,
+        now_ms: u64,
+    ) -> Result<Expired, StoreError> {
+        let state = (open.record.digest, ttls.passed(now_ms));
+        if state.1 == 0 {
+            return Ok(Expired::Nothing);
+        }
+        if let Some((_, known)) = self.verdicts.borrow().0.get(&open.key).filter(|(of, _)| *of == state) {
+            return Ok(*known);
+        }
+        let (mut has_expired, mut has_survivor, mut failed) = (false, false, None);
+        self.visit_cell_ids(txn, open, &mut |id| {
+            if id.kind == CellKind::Deadline {
+                return ControlFlow::Continue(());
+            }
+            match self.load_cell(txn, open, id) {
+                Ok(mut cell) => {
+                    let expired = ttls.expired_in(&cell.state.live, cell.id.kind == CellKind::Value, now_ms);
+                    cell.state.live.retain(|dot, _| expired.binary_search(dot).is_err());
+                    has_expired |= !expired.is_empty();
+                    has_survivor |= reading::is_present(&cell.state.live);
+                }
+                Err(error) => failed = Some(error),
+            }
+            if (has_expired && has_survivor) || failed.is_some() {
+                ControlFlow::Break(())
+            } else {
+                ControlFlow::Continue(())
+            }
+        })?;
+        let verdict = match (has_expired, has_survivor) {
+            (false, _) => Expired::Nothing,
+            (true, true) => Expired::Part,
+            (true, false) => Expired::All,
+        };
+        failed.map_or(Ok(()), Err)?;
+        self.keep_verdict(open, state.1, verdict);
+        Ok(verdict)
+    }
+
+    pub(super) fn keep_verdict(&self, open: &OpenKey, passed: usize, verdict: Expired) {
+        if passed > 0 && open.record.cells > MANY_CELLS {
+            let verdicts = &mut self.verdicts.borrow_mut().0;
+            if verdicts.len() >= VERDICTS {
+                verdicts.clear();
+            }
+            verdicts.insert(open.key.clone(), ((open.record.digest, passed), verdict));
+        }
+    }
+
+    /// The TTLs of a key of which anything has expired.
+    pub(super) fn hiding(&self, txn: &Txn<'_>, key: &[u8], now_ms: u64) -> Result<Option<Ttls>, StoreError> {
+        if self.next_ending_ms.is_none() {
+            return Ok(None);
+        }
+        let open = self.open(txn, key)?;
+        let Some(ttls) = self.ttls(txn, &open)? else { return Ok(None) };
+        Ok((self.expired(txn, &open, &ttls, now_ms)? != Expired::Nothing).then_some(ttls))
+    }
+}

@@ -1,0 +1,261 @@
+//! Writes to the TTL cell of a key: setting a TTL, keeping it through other writes, and removing what has expired.
+
+use crdt::rules::{Label, NEVER, number};
+use crdt::{Content, Hlc, reading};
+
+use crate::id::{Actor, Context, Dot, Entry};
+use crate::partition::expiry::{Expired, Ttls};
+use crate::partition::noted::Noted;
+use crate::partition::write::{Put, Sweep, Writing};
+use crate::partition::{OpenKey, Partition};
+use crate::place::{CellId, CellKind, Place};
+use crate::store::{StoreError, Txn};
+
+/// Which entries of a TTL cell are meant, by their labels.
+type Which<'f> = &'f dyn Fn(&[Label<Actor>]) -> bool;
+
+/// What a key was before a write, once what had expired was removed.
+pub(super) struct Before {
+    is_present: bool,
+    shown_ms: Option<u64>,
+    /// The time of its [`Label::Expired`].
+    remembered: Option<Hlc>,
+    /// How many events had been made.
+    events: usize,
+}
+
+fn text_of(ms: Option<u64>) -> Vec<u8> {
+    ms.map_or_else(|| NEVER.to_vec(), |ms| ms.to_string().into_bytes())
+}
+
+fn is_memory(labels: &[Label<Actor>]) -> bool {
+    matches!(labels, [Label::Expired(_)])
+}
+
+fn is_of_value(label: &Label<Actor>) -> bool {
+    matches!(label, Label::ValueTtl(_))
+}
+
+/// Is the entry the memory of an expiry? A sweep removes that, not the settling of resets.
+pub(super) fn remembers_expiry(dot: &Dot, entry: &Entry) -> bool {
+    Label::all(dot, entry).any(|label| matches!(label, Label::Expired(_)))
+}
+
+impl Partition {
+    /// Replaces entries of the TTL cell with one that has this text and these labels, or with none.
+    fn replace_ttls(
+        &mut self,
+        txn: &mut Txn<'_>,
+        open: &mut OpenKey,
+        which: Which<'_>,
+        new: Option<(Vec<u8>, Vec<Label<Actor>>)>,
+        writing: &mut Writing,
+    ) -> Result<(), StoreError> {
+        let cell = self.load_cell(txn, open, CellId::deadline())?;
+        let is_meant = |(dot, entry): &(&Dot, &Entry)| which(&Label::all(dot, entry).collect::<Vec<_>>());
+        let seen: Context = cell.state.live.iter().filter(is_meant).map(|(dot, _)| *dot).collect();
+        let content = new.map(|(bytes, labels)| {
+            let seen = labels.iter().map(|label| label.to_mark(&self.mint())).collect();
+            // As a reset, a memory is no TTL to a release without labels.
+            if is_memory(&labels) { Content::Reset { seen } } else { Content::Value { bytes, seen } }
+        });
+        if content.is_some() || !seen.is_empty() {
+            self.change(txn, open, cell, content, seen, writing);
+        }
+        Ok(())
+    }
+
+    /// `EXPIRE` and `PERSIST`: one TTL for everything that is seen of the key.
+    pub(super) fn set_ttl(
+        &mut self,
+        txn: &mut Txn<'_>,
+        open: &mut OpenKey,
+        text: &[u8],
+        writing: &mut Writing,
+    ) -> Result<(), StoreError> {
+        let string = &open.record.value.live;
+        let values = string.iter().filter(|(dot, entry)| number::value(dot, entry).is_some());
+        let mut labels: Vec<_> = values.map(|(dot, _)| Label::ValueTtl(*dot)).collect();
+        let is_counter = string.iter().any(|(dot, entry)| number::is_increment(dot, entry));
+        if labels.is_empty() || is_counter || open.record.kinds_present() > 1 {
+            labels.push(Label::KeyTtl);
+        }
+        writing.written.changed += u64::from(!open.record.has_deadline);
+        self.replace_ttls(txn, open, &|labels| !is_memory(labels), Some((text.to_vec(), labels)), writing)
+    }
+
+    /// Gives these values of a string a TTL, or with no values the rest of the key. Other TTLs stay.
+    pub(super) fn set_ttl_of(
+        &mut self,
+        txn: &mut Txn<'_>,
+        open: &mut OpenKey,
+        (values, ms): (&[Dot], u64),
+        writing: &mut Writing,
+    ) -> Result<(), StoreError> {
+        let mut labels: Vec<_> = values.iter().copied().map(Label::ValueTtl).collect();
+        labels.extend(values.is_empty().then_some(Label::KeyTtl));
+        self.replace_ttls(txn, open, &|theirs| theirs == labels, Some((text_of(Some(ms)), labels.clone())), writing)
+    }
+
+    /// Removes what has expired, as a `DEL` of it would.
+    pub(super) fn expire(
+        &mut self,
+        txn: &mut Txn<'_>,
+        open: &mut OpenKey,
+        ttls: &Ttls,
+        writing: &mut Writing,
+    ) -> Result<(), StoreError> {
+        let (now_ms, sweep) = (writing.now_ms(), writing.moment.sweep);
+        let (cutoff, has_passed) = (ttls.cutoff(now_ms), ttls.key_ms().is_some_and(|ms| ms <= now_ms));
+        let expired = self.expired(txn, open, ttls, now_ms)?;
+        let was_present = open.record.is_present();
+        // A sweep forgets an expiry only when that is due, and a TTL that has not passed may be that of concurrent writes.
+        let is_all_due = ttls.remembered_since_ms().is_none() && (has_passed || ttls.key_ms().is_none());
+        if expired == Expired::All && is_all_due {
+            self.remove_key(txn, open, &Put::Expired, writing)?;
+        } else if expired != Expired::Nothing {
+            for id in self.cell_ids(txn, open)?.into_iter().filter(|id| id.kind != CellKind::Deadline) {
+                let cell = self.load_cell(txn, open, id)?;
+                let seen = ttls.expired_in(&cell.state.live, cell.id.kind == CellKind::Value, now_ms);
+                if !seen.is_empty() {
+                    self.put_over(txn, open, cell, (&Put::Expired, None), seen.into_iter().collect(), writing);
+                }
+            }
+        }
+        writing.written.changed = 0;
+        if was_present && !open.record.is_present() {
+            writing.notes.add(&open.key, Noted::Ended);
+        }
+        if sweep.is_some() && ttls.remembered_since_ms().is_some_and(|ms| ms <= now_ms) {
+            self.replace_ttls(txn, open, &is_memory, None, writing)?;
+        }
+        if has_passed {
+            self.end_key_ttls(txn, open, writing)?;
+            if sweep != Some(Sweep::AllHeard) && !self.is_alone() {
+                self.replace_ttls(txn, open, &is_memory, Some((Vec::new(), vec![Label::Expired(cutoff)])), writing)?;
+            }
+            // Increments that a living value has outlasted their TTL with.
+            if open.record.value.live.iter().any(|(dot, it)| number::is_increment(dot, it) && it.at < cutoff) {
+                self.keep_key_ttl(txn, open, ttls.shown_ms(&open.record.value.live, now_ms), writing)?;
+            }
+        }
+        // TTLs that have passed and lost to longer ones.
+        let cell = self.load_cell(txn, open, CellId::deadline())?;
+        let has_passed = |(dot, entry): &(&Dot, &Entry)| {
+            let ms = number::value(dot, entry).and_then(reading::parse_integer);
+            ms.is_some_and(|ms| i128::from(ms) <= now_ms.into()) && !Label::KeptTtl.is_on(dot, entry)
+        };
+        let seen: Context = cell.state.live.iter().filter(has_passed).map(|(dot, _)| *dot).collect();
+        if !seen.is_empty() {
+            self.change(txn, open, cell, None, seen, writing);
+        }
+        self.drop_unused_ttls(txn, open, writing)
+    }
+
+    /// Removes the TTLs of values that are gone.
+    fn drop_unused_ttls(
+        &mut self,
+        txn: &mut Txn<'_>,
+        open: &mut OpenKey,
+        writing: &mut Writing,
+    ) -> Result<(), StoreError> {
+        let live: Context = open.record.value.live.dots().copied().collect();
+        let is_unused = |label: &Label<Actor>| matches!(label, Label::ValueTtl(value) if !live.contains(value));
+        self.replace_ttls(txn, open, &|labels| !labels.is_empty() && labels.iter().all(is_unused), None, writing)
+    }
+
+    /// Removes the TTLs of the key, and leaves those of its string's values as they are.
+    fn end_key_ttls(&mut self, txn: &mut Txn<'_>, open: &mut OpenKey, writing: &mut Writing) -> Result<(), StoreError> {
+        let (cell, string) =
+            (self.load_cell(txn, open, CellId::deadline())?.state.live, open.record.value.live.clone());
+        let is_of_key =
+            |labels: &[Label<Actor>]| !is_memory(labels) && (labels.is_empty() || !labels.iter().all(is_of_value));
+        self.replace_ttls(txn, open, &is_of_key, None, writing)?;
+        let ttls = Ttls::of(&cell);
+        let left = self.ttls(txn, open)?;
+        for (dot, entry) in string.iter().filter(|(dot, entry)| number::value(dot, entry).is_some()) {
+            let ms = ttls.value_ms(dot, entry.at);
+            if left.as_ref().and_then(|left| left.value_ms(dot, entry.at)) != ms {
+                self.replace_ttls(txn, open, &|_| false, Some((text_of(ms), vec![Label::ValueTtl(*dot)])), writing)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Records the TTL under which something other than the value of a string was written, so that it keeps that TTL if it
+    /// survives a concurrent removal of the key.
+    fn keep_key_ttl(
+        &mut self,
+        txn: &mut Txn<'_>,
+        open: &mut OpenKey,
+        ms: Option<u64>,
+        writing: &mut Writing,
+    ) -> Result<(), StoreError> {
+        if self.ttls(txn, open)?.and_then(|ttls| ttls.key_ms()) != ms {
+            self.end_key_ttls(txn, open, writing)?;
+        } else if self.is_alone() && ms > Some(writing.moment.at.millis()) {
+            // Nothing is concurrent, and the TTL covers the write as it is.
+            return Ok(());
+        }
+        let Some(ms) = ms else { return Ok(()) };
+        let kept = Some((text_of(Some(ms)), vec![Label::KeptTtl]));
+        self.replace_ttls(txn, open, &|labels| labels == [Label::KeptTtl], kept, writing)
+    }
+
+    /// Notes what a key is before a write, and dates the write after what has expired.
+    pub(super) fn before_write(open: &OpenKey, ttls: Option<&Ttls>, writing: &mut Writing) -> Before {
+        let now_ms = writing.now_ms();
+        let remembered = ttls.filter(|it| it.remembered_since_ms().is_some()).map(|ttls| ttls.cutoff(now_ms));
+        writing.moment.at = writing.moment.at.max(remembered.unwrap_or_default());
+        let shown_ms = ttls.and_then(|ttls| ttls.shown_ms(&open.record.value.live, now_ms));
+        Before { is_present: open.record.is_present(), shown_ms, remembered, events: writing.changes.len() }
+    }
+
+    /// Gives what a write has made the TTL that the key showed. A key that comes or goes has none.
+    pub(super) fn after_write(
+        &mut self,
+        txn: &mut Txn<'_>,
+        open: &mut OpenKey,
+        before: &Before,
+        writing: &mut Writing,
+    ) -> Result<(), StoreError> {
+        if !open.record.has_deadline && before.remembered.is_none() {
+            return Ok(());
+        }
+        let (mut values, mut has_other, mut keeps) = (Vec::new(), false, true);
+        for change in &writing.changes[before.events..] {
+            let kind = if let Place::Cell(_, id) = &change.place { Some(id.kind) } else { None };
+            match (kind, &change.entry) {
+                (None | Some(CellKind::Deadline), _) => keeps = false,
+                (_, None | Some(Entry { content: Content::Reset { .. }, .. })) => {}
+                (Some(CellKind::Value), Some(entry)) if !number::is_increment(&change.dot, entry) => {
+                    values.push(Label::ValueTtl(change.dot));
+                }
+                _ => has_other = true,
+            }
+        }
+        if writing.changes.len() == before.events {
+            // Only what had expired was removed.
+        } else if !(before.is_present && open.record.is_present()) {
+            self.replace_ttls(txn, open, &|labels| !is_memory(labels), None, writing)?;
+        } else if keeps {
+            self.drop_unused_ttls(txn, open, writing)?;
+            if before.shown_ms.is_some() && !values.is_empty() {
+                self.replace_ttls(txn, open, &|_| false, Some((text_of(before.shown_ms), values)), writing)?;
+            }
+            if has_other {
+                self.keep_key_ttl(txn, open, before.shown_ms, writing)?;
+            }
+        }
+        let Some(remembered) = before.remembered else { return Ok(()) };
+        match self.ttls(txn, open)?.filter(|ttls| ttls.remembered_since_ms().is_some()) {
+            Some(ttls) if keeps => self.keep_verdict(open, ttls.passed(writing.now_ms()), Expired::Nothing),
+            Some(_) => {}
+            // The removal of the whole key took the memory with it.
+            None => {
+                self.replace_ttls(txn, open, &|_| false, Some((Vec::new(), vec![Label::Expired(remembered)])), writing)?
+            }
+        }
+        Ok(())
+    }
+}

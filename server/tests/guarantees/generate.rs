@@ -1,0 +1,164 @@
+//! Random scenarios. Each dwells on one or two types and few keys, so that writes meet.
+
+use fastrand::Rng;
+
+use crate::cluster::START_MS;
+use crate::scenario::{Line, Scenario};
+
+/// Keys, commands and reads of one type.
+///
+/// `@` is a key and `%` the other one; `$v` a value, `$m` a member, `$n` a small number, `$x` an amount, `$y` one that
+/// may have more digits than a decimal, `$i` an entry's id, `$t` a TTL in ms, and `$T`, `$S` a time in ms or seconds.
+struct Family(&'static str, &'static str, &'static str);
+
+const FAMILIES: [Family; 9] = [
+    Family(
+        "s",
+        "SET @ $v; SET @ $v PX $t; SET @ $v NX; SET @ $v KEEPTTL; SETNX @ $v; SETEX @ $n $v; PSETEX @ $t $v; GETSET @ $v; \
+         GETDEL @; GETEX @ PX $t; GETEX @ PERSIST; MSET @ $v % $v; MSETNX @ $v % $v; APPEND @ x; APPEND @ y; SETRANGE @ 1 z; \
+         SETBIT @ $n 1; BITFIELD @ SET u8 0 7$n; BITOP OR @ @ %; DOT.SET @ - $v; DOT.SET @ - $v PX $t; DOT.DEL @ <context>; \
+         DOT.RESOLVE @ LWW; DOT.RESOLVE @ BITOR; DOT.IMPORT @ string \"\" one two; RESTORE @ $t <dump> REPLACE; INCR @",
+        "GET @; DOT.GET @",
+    ),
+    Family(
+        "n",
+        "INCR @; DECR @; INCRBY @ $n; DECRBY @ $n; INCRBYFLOAT @ $x; SET @ $v; SET @ $n0; SET @ $n0 PX $t",
+        "GET @; DOT.GET @",
+    ),
+    Family(
+        "h",
+        "HSET @ $m $v; HMSET @ $m $v; HSETNX @ $m $v; HDEL @ $m; HINCRBY @ $m $n; HINCRBYFLOAT @ $m $y",
+        "HGETALL @; HLEN @; HGET @ p; DOT.GET @ FIELD p",
+    ),
+    Family(
+        "e",
+        "SADD @ $m; SADD @ p q; SREM @ $m; SPOP @; SMOVE @ % $m; SUNIONSTORE @ @ %; SINTERSTORE @ @ %; SDIFFSTORE @ @ %",
+        "SMEMBERS @; SCARD @; SISMEMBER @ p",
+    ),
+    Family(
+        "z",
+        "ZADD @ $n $m; ZADD @ GT $n$n $m; ZADD @ GT $n$n p; ZADD @ LT -$n$n p; ZADD @ LT $n $m; ZADD @ NX $n $m; ZINCRBY @ $y $m; \
+         ZINCRBY @ $n p; ZREM @ $m; ZPOPMIN @; ZPOPMAX @; BZPOPMIN @ 1; BZPOPMAX @ 1; ZMPOP 1 @ MIN; BZMPOP 1 1 @ MAX; \
+         ZREMRANGEBYRANK @ 0 0; ZREMRANGEBYSCORE @ -inf $n; ZREMRANGEBYLEX @ - +; ZUNIONSTORE @ 2 @ %; ZINTERSTORE @ 2 @ %; \
+         ZDIFFSTORE @ 2 @ %; ZRANGESTORE @ % 0 -1",
+        "ZRANGE @ 0 -1 WITHSCORES; ZCARD @; ZSCORE @ p; ZRANK @ p",
+    ),
+    Family(
+        "l",
+        "RPUSH @ $m; RPUSH @ $m $v; LPUSH @ $m $v; RPUSHX @ $m; LPUSHX @ $m; LPOP @; RPOP @; BLPOP @ 1; BRPOP @ 1; \
+         LMPOP 1 @ LEFT; BLMPOP 1 1 @ RIGHT; LMOVE @ % LEFT RIGHT; BLMOVE @ % RIGHT RIGHT 1; RPOPLPUSH @ %; BRPOPLPUSH @ % 1; \
+         LSET @ 0 $v; LREM @ 0 $m; LTRIM @ 1 -1; LINSERT @ AFTER $m $v; SORT @ ALPHA STORE %",
+        "LRANGE @ 0 -1; LLEN @",
+    ),
+    Family(
+        "x",
+        "XADD @ $i f $m; XADD @ $i f $m; XADD @ $i f $m; XADD @ $i f $m; XDEL @ $i; XTRIM @ MAXLEN 1; XGROUP CREATE @ g 0 MKSTREAM; \
+         XGROUP CREATE @ g $ MKSTREAM; XGROUP SETID @ g 0; XGROUP DESTROY @ g; XGROUP CREATECONSUMER @ g c; \
+         XGROUP DELCONSUMER @ g c; XREADGROUP GROUP g c COUNT 1 STREAMS @ >; XREADGROUP GROUP g c COUNT 1 STREAMS @ >; \
+         XREADGROUP GROUP g c COUNT 99 STREAMS @ >; XACK @ g $i; XCLAIM @ g c 0 $i JUSTID; XAUTOCLAIM @ g c 0 0 JUSTID",
+        "XRANGE @ - +; XLEN @; XINFO GROUPS @; XPENDING @ g; XREADGROUP GROUP g c COUNT 99 STREAMS @ >",
+    ),
+    Family("p", "PFADD @ $m; PFADD @ $m; PFMERGE @ %", "PFCOUNT @"),
+    Family(
+        "g",
+        "GEOADD @ 1 1 $m; GEOSEARCHSTORE @ % FROMLONLAT 1 1 BYRADIUS 9 km; GEORADIUS % 1 1 9 km STORE @; \
+         GEORADIUSBYMEMBER % p 9 km STORE @",
+        "ZRANGE @ 0 -1 WITHSCORES",
+    ),
+];
+
+/// Keys of so many families are also given commands of the others.
+const MIXED: usize = 7;
+
+const GENERIC: &str = "PEXPIRE @ $t; PEXPIRE @ $t; PEXPIRE @ $t; EXPIRE @ $n; PEXPIREAT @ $T; EXPIREAT @ $S; PERSIST @; DEL @; \
+                       DEL @; UNLINK @; RENAME @ %; RENAMENX @ %; COPY @ % REPLACE";
+
+fn pick<'t>(rng: &mut Rng, list: &'t str) -> &'t str {
+    rng.choice(list.split("; ").collect::<Vec<_>>()).unwrap()
+}
+
+struct Generator {
+    rng: Rng,
+    nodes: usize,
+    families: [usize; 2],
+    /// Of ten commands, about how many are on keys of any type.
+    generic: u8,
+    lines: Vec<Line>,
+}
+
+impl Generator {
+    fn push(&mut self, node: usize, template: &str, family: usize, key: usize) {
+        let tag = if self.nodes > 3 { "{far}" } else { "{t}" };
+        let name = |key: usize| format!("{tag}{}{}", FAMILIES[family].0, key % 2);
+        let mut command = template.replace('@', &name(key)).replace('%', &name(key + 1));
+        let (rng, soon_ms) = (&mut self.rng, START_MS + 250 * self.lines.len() as u64);
+        while let Some(at) = command.match_indices('$').map(|(at, _)| at).find(|at| !command[*at..].starts_with("$ ")) {
+            let word = match &command[at + 1..at + 2] {
+                "v" => pick(rng, "u; v; w; 7; 100.00; 5.0e3").to_owned(),
+                "m" => pick(rng, "p; p; q; r").to_owned(),
+                "n" => rng.u8(1..8).to_string(),
+                "x" => pick(rng, "0.5; -0.25; 10").to_owned(),
+                "y" => pick(rng, "0.5; 10; 0.00000095367431640625").to_owned(),
+                "i" => format!("{}-1", rng.usize(1..6) + self.lines.len() / 3),
+                "t" => pick(rng, "25; 300; 1500; 4000; 9000; 900000").to_owned(),
+                "T" => (soon_ms + rng.u64(..9_000)).to_string(),
+                _ => (soon_ms / 1_000 + rng.u64(..9)).to_string(),
+            };
+            command.replace_range(at..at + 2, &word);
+        }
+        self.lines.push(Line::Run { node, command, reply: None });
+    }
+
+    fn step(&mut self, cut: &[usize]) {
+        let rng = &mut self.rng;
+        let node = rng.choice(cut).copied().filter(|_| rng.u8(..3) == 0).unwrap_or(rng.usize(..self.nodes));
+        let [own, other] = [(); 2].map(|()| self.families[usize::from(rng.u8(..4) == 0)]);
+        let of_command = if own < MIXED && other < MIXED && rng.u8(..3) == 0 { other } else { own };
+        let template = match rng.u8(..100) {
+            0..8 => return self.lines.push(Line::Sleep([100, 400, 2_000, 6_000][rng.usize(..4)])),
+            8 => return self.lines.push(Line::Restart(node)),
+            9 => pick(rng, "FLUSHALL; FLUSHDB; DBSIZE; KEYS *; DBSIZE; KEYS *"),
+            10..20 => pick(rng, FAMILIES[of_command].2),
+            _ if rng.u8(..10) < self.generic => pick(rng, GENERIC),
+            _ => pick(rng, FAMILIES[of_command].1),
+        };
+        // The order of an inserted element among concurrent ones is not specified.
+        if template.starts_with("LINSERT") && !cut.is_empty() {
+            return;
+        }
+        let key = usize::from(rng.u8(..5) == 0);
+        self.push(node, template, own, key);
+    }
+
+    fn read_all(&mut self) {
+        let (node, mut families) = (self.rng.usize(..self.nodes), self.families.to_vec());
+        families.dedup();
+        for (family, key) in families.iter().flat_map(|family| [(*family, 0), (*family, 1)]) {
+            let reads = FAMILIES[family].2.split("; ").filter(|read| !read.starts_with("XREADGROUP"));
+            reads.chain(["DOT.TYPES @", "PEXPIRETIME @"]).for_each(|read| self.push(node, read, family, key));
+        }
+        self.push(node, "DBSIZE", 0, 0);
+    }
+}
+
+pub fn scenario(seed: u64) -> Scenario {
+    let mut rng = Rng::with_seed(seed);
+    let (nodes, families) = (if rng.bool() { 3 } else { 5 }, [(); 2].map(|()| rng.usize(..FAMILIES.len())));
+    // Different last digits keep the times of two sides apart.
+    let skew = |node: usize| if node + 3 < nodes { 0 } else { rng.u64(..40) * 10 + node as u64 };
+    let skews_ms = (0..nodes).map(skew).collect();
+    let mut generator = Generator { generic: rng.u8(..5), rng, nodes, families, lines: Vec::new() };
+    for _ in 0..2 {
+        (0..generator.rng.u8(..8)).for_each(|_| generator.step(&[]));
+        let mut cut = vec![generator.rng.usize(..3), generator.rng.usize(..nodes)];
+        cut.truncate(if nodes == 3 || cut[0] == cut[1] { 1 } else { 2 });
+        generator.lines.push(Line::Cut(cut.clone()));
+        (0..generator.rng.u8(2..16)).for_each(|_| generator.step(&cut));
+        generator.lines.push(Line::Heal);
+        generator.read_all();
+    }
+    (0..4).for_each(|_| generator.step(&[]));
+    generator.lines.push(Line::Sleep(3_000));
+    generator.read_all();
+    Scenario { name: format!("seed-{seed}"), skews_ms, lines: generator.lines }
+}

@@ -1,0 +1,71 @@
+//! Holds the replies of the real command handlers to a specification, through netsplits, restarts and clock skew.
+//!
+//! `DOTTED_SEEDS=N` sets how many random scenarios run, and `DOTTED_FIRST_SEED` where they begin. A failure is shrunk and
+//! printed as a scenario.
+
+#![allow(clippy::unwrap_used, reason = "a test may stop at what should not be")]
+#![allow(unreachable_pub, reason = "a test program has no public items")]
+
+mod cluster;
+mod generate;
+mod scenario;
+mod spec;
+
+use std::collections::BTreeSet;
+
+use cluster::Cluster;
+use scenario::{Line, Scenario};
+
+fn number(name: &str, otherwise: u64) -> u64 {
+    std::env::var(name).map_or(otherwise, |text| text.parse().unwrap())
+}
+
+#[test]
+fn every_reply_is_that_of_the_specification() {
+    let (first, threads) =
+        (number("DOTTED_FIRST_SEED", 0), std::thread::available_parallelism().map_or(1, usize::from));
+    let seeds = first..first + number("DOTTED_SEEDS", 1_000);
+    let failures: Vec<String> = std::thread::scope(|scope| {
+        let check = |thread: usize| {
+            let failed = seeds.clone().skip(thread).step_by(threads).filter_map(|seed| {
+                let scenario = generate::scenario(seed);
+                scenario.check().is_err().then(|| scenario.shrunk())
+            });
+            scope.spawn(move || failed.take(4).collect::<Vec<_>>())
+        };
+        (0..threads).map(check).collect::<Vec<_>>().into_iter().flat_map(|thread| thread.join().unwrap()).collect()
+    });
+    assert!(failures.is_empty(), "\n{}", failures.join("\n"));
+}
+
+#[test]
+fn every_write_command_is_generated() {
+    let mut generated = BTreeSet::new();
+    for line in (0..1_000).flat_map(|seed| generate::scenario(seed).lines) {
+        let Line::Run { command, .. } = line else { continue };
+        let words: Vec<String> = command.split(' ').map(str::to_lowercase).collect();
+        generated.extend([words[0].clone(), words[..words.len().min(2)].join("|")]);
+    }
+    let all = Cluster::new(&[0; 3]).run(0, "ACL CAT write").reply;
+    assert!(all.len() > 90);
+    // Libraries of functions are no keys, and PFMERGE sends DOT.PFJOIN.
+    let is_of_keys = |name: &&String| !name.starts_with("function|") && *name != "dot.pfjoin";
+    let missing: Vec<&String> = all.iter().filter(is_of_keys).filter(|name| !generated.contains(*name)).collect();
+    assert!(missing.is_empty(), "add {missing:?} to generate.rs and spec/commands.rs");
+}
+
+#[test]
+fn the_examples_of_the_manual_hold() {
+    let manual = include_str!("../../../docs/guarantees.md");
+    let examples: Vec<Scenario> = manual
+        .split("```")
+        .skip(1)
+        .step_by(2)
+        .filter_map(|it| it.strip_prefix("text\n"))
+        .map(Scenario::parse)
+        .collect();
+    assert!(examples.len() > 10);
+    for example in examples {
+        example.check().unwrap_or_else(|fault| panic!("{}", example.text(&fault)));
+    }
+}

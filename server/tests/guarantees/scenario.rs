@@ -1,0 +1,228 @@
+//! Scenarios: their text, how they are run against the specification, and how they shrink.
+//!
+//! ```text
+//! == name N              N nodes, named a, b, c ..; of five, a and b own none of the keys
+//! a: COMMAND => REPLY    sent to node a; the reply is optional, and is JSON without nesting
+//! cut a b | heal | sleep SECONDS | restart a
+//! ```
+
+use std::collections::BTreeMap;
+
+use crate::cluster::{Batch, Cluster, GRACE_MS};
+use crate::spec::{History, Moment, Side};
+
+#[derive(Clone)]
+pub enum Line {
+    Run { node: usize, command: String, reply: Option<Vec<String>> },
+    Cut(Vec<usize>),
+    Heal,
+    Sleep(u64),
+    Restart(usize),
+}
+
+#[derive(Clone)]
+pub struct Scenario {
+    pub name: String,
+    /// How far each node's clock is ahead.
+    pub skews_ms: Vec<u64>,
+    pub lines: Vec<Line>,
+}
+
+/// The first line that went wrong, what it should have given, and what it gave.
+pub struct Fault(usize, Vec<String>, Vec<String>);
+
+/// How long nodes take to notice a cut, or to catch up.
+const SETTLE_MS: u64 = 2_200;
+const COMMAND_MS: u64 = 10;
+
+impl Scenario {
+    pub fn parse(text: &str) -> Self {
+        let (head, rest) = text.split_once('\n').unwrap();
+        let (name, nodes) = head.strip_prefix("== ").unwrap().split_once(' ').unwrap();
+        let node = |name: &str| usize::from(name.as_bytes()[0] - b'a');
+        let line = |line: &str| match line.split_once(' ') {
+            None => Line::Heal,
+            Some(("cut", names)) => Line::Cut(names.split(' ').map(node).collect()),
+            Some(("sleep", seconds)) => Line::Sleep((seconds.parse::<f64>().unwrap() * 1_000.0) as u64),
+            Some(("restart", name)) => Line::Restart(node(name)),
+            Some((name, rest)) => {
+                let (command, reply) = rest.split_once(" => ").map_or((rest, None), |(it, reply)| (it, Some(reply)));
+                let reply = reply.map(|json| flat(&serde_json::from_str(json).unwrap()));
+                Line::Run { node: node(name), command: command.to_owned(), reply }
+            }
+        };
+        Self {
+            name: name.to_owned(),
+            skews_ms: vec![0; nodes.parse().unwrap()],
+            lines: rest.lines().map(line).collect(),
+        }
+    }
+
+    /// The scenario up to its fault.
+    pub fn text(&self, Fault(at, expected, given): &Fault) -> String {
+        let name = |node: &usize| char::from(b'a' + *node as u8).to_string();
+        let line = |line: &Line| match line {
+            Line::Run { node, command, .. } => format!("{}: {command}", name(node)),
+            Line::Cut(nodes) => format!("cut {}", nodes.iter().map(name).collect::<Vec<_>>().join(" ")),
+            Line::Heal => "heal".to_owned(),
+            Line::Sleep(ms) => format!("sleep {}", *ms as f64 / 1_000.0),
+            Line::Restart(node) => format!("restart {}", name(node)),
+        };
+        let lines = self.lines[..=*at].iter().map(line).collect::<Vec<_>>().join("\n");
+        let (name, skews) = (&self.name, &self.skews_ms);
+        format!(
+            "== {name} {}\n{lines} => {expected:?}\n# It gave {given:?}. Clocks are {skews:?} ms ahead.\n",
+            skews.len()
+        )
+    }
+
+    /// The text of a scenario that fails, without the lines that its failure does not need.
+    pub fn shrunk(mut self) -> String {
+        let mut fault = self.check().unwrap_err();
+        for _ in 0..2 {
+            self.lines.truncate(fault.0 + 1);
+            for at in (0..fault.0).rev() {
+                let mut without = self.clone();
+                let removed = without.lines.remove(at);
+                // A failure may depend on the time that a command takes.
+                let mut waiting = without.clone();
+                match (removed, waiting.lines.get_mut(at)) {
+                    (Line::Run { .. }, Some(Line::Sleep(ms))) => *ms += COMMAND_MS,
+                    (Line::Run { .. }, _) => waiting.lines.insert(at, Line::Sleep(COMMAND_MS)),
+                    _ => {}
+                }
+                if let Some((its, shorter)) =
+                    [without, waiting].into_iter().find_map(|it| Some((it.check().err()?, it)))
+                {
+                    (self, fault) = (shorter, its);
+                }
+            }
+        }
+        self.text(&fault)
+    }
+
+    pub fn check(&self) -> Result<(), Fault> {
+        let mut run = Run { cluster: Cluster::new(&self.skews_ms), sides: Default::default(), facts: 0 };
+        for (at, line) in self.lines.iter().enumerate() {
+            run.line(line).map_err(|(expected, given)| Fault(at, expected, given))?;
+        }
+        Ok(())
+    }
+}
+
+fn flat(json: &serde_json::Value) -> Vec<String> {
+    match json {
+        serde_json::Value::Array(all) => all.iter().flat_map(flat).collect(),
+        serde_json::Value::String(text) => vec![text.clone()],
+        serde_json::Value::Null => vec!["nil".to_owned()],
+        number => vec![number.to_string()],
+    }
+}
+
+/// The cluster, and what the specification says that each side of it knows: the rest, and those that are cut off.
+struct Run {
+    cluster: Cluster,
+    sides: [History; 2],
+    facts: u32,
+}
+
+type Checked = Result<(), (Vec<String>, Vec<String>)>;
+
+impl Run {
+    fn line(&mut self, line: &Line) -> Checked {
+        let pause_ms = match line {
+            Line::Run { node, command, reply } => return self.command(*node, command, reply.as_deref()),
+            Line::Cut(nodes) if self.cluster.cut.is_empty() => {
+                self.pass(SETTLE_MS)?;
+                self.cluster.split(nodes);
+                let rest = (0..).find(|node| !nodes.contains(node)).unwrap();
+                let known = std::mem::take(&mut self.sides[0]);
+                let of = |node| if self.cluster.owners(node).is_empty() { History::default() } else { known.clone() };
+                self.sides = [of(rest), of(nodes[0])];
+                1_000
+            }
+            Line::Cut(_) => 0,
+            Line::Heal => {
+                self.cluster.split(&[]);
+                let other = std::mem::take(&mut self.sides[1]);
+                self.sides[0].merge(other);
+                SETTLE_MS
+            }
+            Line::Sleep(ms) => *ms,
+            Line::Restart(node) => {
+                self.cluster.restart(*node);
+                SETTLE_MS
+            }
+        };
+        self.pass(pause_ms)
+    }
+
+    fn side<'s>(&'s mut self, node: usize, wall_ms: u64, changes: &[replica::Change]) -> Side<'s> {
+        let mut stamps = BTreeMap::new();
+        for change in changes {
+            let key = String::from_utf8_lossy(change.place.key().unwrap_or_default()).into_owned();
+            stamps.extend(change.entry.as_ref().map(|entry| (key, entry.at.0)));
+        }
+        let actor = changes.first().map(|change| change.dot.actor);
+        let moment = Moment { wall_ms, stamps, actor, is_blind: self.cluster.owners(node).is_empty() };
+        Side { history: &mut self.sides[usize::from(self.cluster.cut.contains(&node))], facts: &mut self.facts, moment }
+    }
+
+    fn pass(&mut self, ms: u64) -> Checked {
+        let sweeps = self.cluster.pass(ms);
+        self.follow(sweeps)
+    }
+
+    /// When expired keys are removed is up to the nodes, within the rule.
+    fn follow(&mut self, sweeps: Vec<Batch>) -> Checked {
+        for Batch { node, wall_ms, changes, .. } in sweeps {
+            let owners = self.cluster.owners(node).len();
+            let until_ms = [0, 0, wall_ms - GRACE_MS, wall_ms][owners];
+            let mut keys: Vec<_> = changes.iter().filter_map(|change| change.place.key()).collect();
+            keys.dedup();
+            for key in keys.into_iter().map(String::from_utf8_lossy) {
+                if !self.side(node, wall_ms, &changes).sweep(&key, until_ms, owners == 3) {
+                    return Err((Vec::new(), vec![format!("{key} was removed too early")]));
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn command(&mut self, node: usize, command: &str, documented: Option<&[String]>) -> Checked {
+        let mut outcome = self.cluster.run(node, command);
+        let rest = outcome.batches.split_off(outcome.batches.iter().take_while(|batch| batch.is_sweep).count());
+        let (after, own): (Vec<_>, Vec<_>) = rest.into_iter().partition(|batch| batch.is_sweep);
+        let changes: Vec<_> = own.into_iter().flat_map(|batch| batch.changes).collect();
+        self.follow(outcome.batches)?;
+        let given = essence(command, outcome.reply);
+        let expected = self.side(node, outcome.wall_ms, &changes).reply(command, &given);
+        for expected in [&expected[..]].into_iter().chain(documented) {
+            if expected.len() != given.len() || !expected.iter().zip(&given).all(|(x, y)| is_same(command, x, y)) {
+                return Err((expected.to_vec(), given));
+            }
+        }
+        self.follow(after)?;
+        self.pass(COMMAND_MS)
+    }
+}
+
+/// A reply without what the specification leaves open: contexts, dots and times.
+fn essence(command: &str, reply: Vec<String>) -> Vec<String> {
+    let after = |name: &str| reply.windows(2).filter(|two| two[0] == name).map(|two| two[1].clone()).collect();
+    match command.split(' ').next().unwrap() {
+        _ if reply.first().is_some_and(|first| first.starts_with("-") && first.parse::<f64>().is_err()) => reply,
+        "DOT.GET" => after("value"),
+        "XINFO" => after("lag"),
+        "XPENDING" => reply[..1].to_vec(),
+        "DOT.SET" | "DOT.DEL" | "DOT.RESOLVE" => reply[reply.len() - 1..].to_vec(),
+        "KEYS" => reply.into_iter().collect::<std::collections::BTreeSet<_>>().into_iter().collect(),
+        _ => reply,
+    }
+}
+
+/// Sums of doubles may differ in their last digits.
+fn is_same(command: &str, x: &str, y: &str) -> bool {
+    let is_near = |(x, y): (f64, f64)| !command.contains("TIME") && (x - y).abs() <= 1e-12 * x.abs().max(1.0);
+    x == y || x.parse().ok().zip(y.parse().ok()).is_some_and(is_near)
+}

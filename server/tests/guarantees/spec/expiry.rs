@@ -1,0 +1,206 @@
+//! When facts expire, and which TTL a write keeps.
+
+use super::{Fact, Id, Side, Type, What};
+
+#[derive(Clone)]
+pub(super) struct Ttl {
+    /// `None` is `PERSIST`.
+    ms: Option<u64>,
+    /// The siblings of a string that it is for.
+    values: Vec<Id>,
+    scope: Scope,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Scope {
+    /// Only its siblings.
+    Values,
+    /// Also all of the key that is no value of a string.
+    Key,
+    /// The same, as the TTL under which something was written. It counts only if no `EXPIRE` or `PERSIST` is left.
+    Kept,
+}
+
+impl Fact {
+    fn ttl(&self) -> Option<&Ttl> {
+        if let What::Ttl(ttl) = &self.what { Some(ttl) } else { None }
+    }
+
+    fn is_string_value(&self) -> bool {
+        self.of == Type::String && self.value().is_some()
+    }
+
+    fn is_key_ttl(&self) -> bool {
+        self.ttl().is_some_and(|ttl| ttl.scope != Scope::Values)
+    }
+}
+
+/// The longest holds, and `PERSIST` beats all.
+fn longest<'t>(ttls: impl Iterator<Item = &'t Ttl>) -> Option<u64> {
+    ttls.map(|ttl| ttl.ms).collect::<Option<Vec<u64>>>()?.into_iter().max()
+}
+
+fn value_ttl(live: &[Fact], value: Id) -> Option<u64> {
+    longest(live.iter().filter_map(Fact::ttl).filter(|ttl| ttl.values.contains(&value)))
+}
+
+fn key_ttl(live: &[Fact]) -> Option<u64> {
+    let of = |scope| live.iter().filter_map(Fact::ttl).filter(move |ttl| ttl.scope == scope);
+    longest(of(if of(Scope::Key).next().is_some() { Scope::Key } else { Scope::Kept }))
+}
+
+/// What was written before this time has expired: before the expiry time, or no later than its TTL was written.
+fn cutoff(live: &[Fact], now_ms: u64) -> u64 {
+    let passed = key_ttl(live).filter(|ms| *ms <= now_ms);
+    let each = live.iter().filter_map(|fact| match &fact.what {
+        What::Expired(at) => Some(*at),
+        What::Ttl(ttl) if fact.is_key_ttl() && ttl.ms == passed => passed.map(|ms| (ms << 16).max(fact.at + 1)),
+        _ => None,
+    });
+    each.max().unwrap_or(0)
+}
+
+fn value_ttls(live: &[Fact]) -> impl Iterator<Item = Option<u64>> {
+    live.iter().filter_map(Fact::ttl).flat_map(|ttl| &ttl.values).map(|id| value_ttl(live, *id))
+}
+
+/// Has any expiry time of the key passed?
+fn has_passed(live: &[Fact], now_ms: u64) -> bool {
+    cutoff(live, now_ms) > 0 || value_ttls(live).flatten().any(|ms| ms <= now_ms)
+}
+
+fn has_expired(fact: &Fact, live: &[Fact], now_ms: u64) -> bool {
+    let is_living_base = |it: &Fact| it.is_string_value() && it.is_base() && !has_expired(it, live, now_ms);
+    match fact.of {
+        Type::Expiry => false,
+        Type::String if fact.is_string_value() => value_ttl(live, fact.id).is_some_and(|ms| ms <= now_ms),
+        Type::String if live.iter().any(is_living_base) => false,
+        _ => fact.at < cutoff(live, now_ms),
+    }
+}
+
+impl Side<'_> {
+    pub(super) fn visible(&self, key: &str) -> Vec<Fact> {
+        let live = self.live(key);
+        live.iter().filter(|fact| !has_expired(fact, &live, self.moment.wall_ms)).cloned().collect()
+    }
+
+    /// The expiry time that a key shows: of a string, the winner's.
+    pub(super) fn ttl(&self, key: &str) -> Option<u64> {
+        match self.siblings(key, Type::String, "").first() {
+            Some(super::Sibling { fact: Some(winner), .. }) => value_ttl(&self.live(key), winner.id),
+            _ => key_ttl(&self.live(key)).filter(|ms| *ms > self.moment.wall_ms),
+        }
+    }
+
+    fn make_ttl(&mut self, key: &str, ms: Option<u64>, values: Vec<Id>, scope: Scope) {
+        self.make(key, Type::Expiry, "", What::Ttl(Ttl { ms, values, scope }));
+    }
+
+    fn replace_ttls(&mut self, key: &str, which: impl Fn(&Ttl) -> bool) {
+        self.replace(self.live(key).into_iter().filter(|fact| fact.ttl().is_some_and(&which)));
+    }
+
+    /// `EXPIRE` and `PERSIST`.
+    pub(super) fn set_ttl(&mut self, key: &str, ms: Option<u64>) {
+        self.expire(key, true);
+        let (values, rest): (Vec<_>, Vec<_>) = self.live(key).into_iter().partition(Fact::is_string_value);
+        let scope = if rest.iter().any(|fact| fact.of < Type::Group) { Scope::Key } else { Scope::Values };
+        self.replace_ttls(key, |_| true);
+        self.make_ttl(key, ms, values.iter().map(|fact| fact.id).collect(), scope);
+    }
+
+    /// The TTL of one sibling that was just written.
+    pub(super) fn set_ttl_of(&mut self, key: &str, value: Id, ms: u64) {
+        self.replace_ttls(key, |ttl| ttl.values == [value]);
+        self.make_ttl(key, Some(ms), vec![value], Scope::Values);
+    }
+
+    /// A write first removes what has expired. What it makes keeps the TTL that the key showed.
+    pub(super) fn write(&mut self, key: &str, change: impl FnOnce(&mut Self)) {
+        self.expire(key, true);
+        let (existed, ttl, before) =
+            (!self.types(key).is_empty(), self.ttl(key), (*self.facts, self.history.replaced.len()));
+        change(self);
+        if before == (*self.facts, self.history.replaced.len()) {
+            return;
+        }
+        if !existed || self.types(key).is_empty() {
+            return self.replace_ttls(key, |_| true);
+        }
+        let live = self.live(key);
+        let (values, others): (Vec<_>, Vec<_>) =
+            live.iter().filter(|it| it.id > before.0).partition(|it| it.is_string_value());
+        self.replace_ttls(key, |ttl| ttl.scope == Scope::Values && live.iter().all(|it| !ttl.values.contains(&it.id)));
+        if ttl.is_some() && !values.is_empty() {
+            self.make_ttl(key, ttl, values.iter().map(|fact| fact.id).collect(), Scope::Values);
+        }
+        if !others.is_empty() {
+            self.keep_ttl(key, ttl);
+        }
+    }
+
+    /// Records the TTL under which something other than the value of a string was written.
+    fn keep_ttl(&mut self, key: &str, ms: Option<u64>) {
+        let live = self.live(key);
+        if key_ttl(&live) == ms {
+            self.replace_ttls(key, |ttl| ttl.scope == Scope::Kept && ms.is_some());
+        } else {
+            self.end_key_ttls(key);
+        }
+        if ms.is_some() {
+            self.make_ttl(key, ms, Vec::new(), Scope::Kept);
+        }
+    }
+
+    /// Replaces the TTLs of the key, and leaves those of its siblings as they are.
+    fn end_key_ttls(&mut self, key: &str) {
+        for fact in self.live(key).into_iter().filter(Fact::is_key_ttl) {
+            let Ttl { ms, values, .. } = fact.ttl().unwrap().clone();
+            self.replace([fact]);
+            if !values.is_empty() {
+                self.make_ttl(key, ms, values, Scope::Values);
+            }
+        }
+    }
+
+    /// Removes what has expired, as a `DEL` would. If it `remembers`, earlier writes that arrive later expire too.
+    fn expire(&mut self, key: &str, remembers: bool) {
+        let (live, now_ms) = (self.live(key), self.moment.wall_ms);
+        if !has_passed(&live, now_ms) {
+            return;
+        }
+        self.history.replaced.extend(live.iter().filter(|it| has_expired(it, &live, now_ms)).map(|it| it.id));
+        if key_ttl(&live).is_some_and(|ms| ms <= now_ms) {
+            self.end_key_ttls(key);
+            if remembers {
+                self.replace(live.iter().filter(|fact| matches!(fact.what, What::Expired(_))).cloned());
+                self.make(key, Type::Expiry, "", What::Expired(cutoff(&live, now_ms)));
+            }
+            if self
+                .live(key)
+                .iter()
+                .any(|it| it.of == Type::String && it.is_increment() && it.at < cutoff(&live, now_ms))
+            {
+                self.keep_ttl(key, self.ttl(key));
+            }
+        }
+        self.replace_ttls(key, |ttl| ttl.scope != Scope::Kept && ttl.ms.is_some_and(|ms| ms <= now_ms));
+        let left = self.live(key);
+        self.replace_ttls(key, |ttl| ttl.scope == Scope::Values && left.iter().all(|it| !ttl.values.contains(&it.id)));
+    }
+
+    /// A node has removed what expired first of a key. Was that due by `until_ms`?
+    pub fn sweep(&mut self, key: &str, until_ms: u64, all_were_heard: bool) -> bool {
+        let live = self.live(key);
+        let memories: Vec<_> = live.iter().filter(|fact| matches!(fact.what, What::Expired(_))).cloned().collect();
+        let remembered_ms = memories.iter().map(|fact| fact.at >> 16).max();
+        let Some(due_ms) = value_ttls(&live).chain([key_ttl(&live), remembered_ms]).flatten().min() else {
+            return false;
+        };
+        self.moment.wall_ms = due_ms;
+        self.expire(key, !all_were_heard);
+        self.replace(memories.into_iter().filter(|_| remembered_ms <= Some(due_ms)));
+        due_ms <= until_ms
+    }
+}

@@ -1,0 +1,42 @@
+//! Expired keys are removed while a node is down, and do not come back with it.
+
+use crate::support::{Process, three_nodes, until_well};
+
+const KEYS: usize = 200;
+
+#[test]
+#[ignore = "long: restarts nodes or waits for timeouts"]
+fn a_dead_node_does_not_stop_expiry() {
+    let data = tempfile::tempdir().unwrap();
+    let [a, b, mut c] = three_nodes(data.path());
+    let mut clients = [a.client(), b.client()];
+    let write = |client: &mut crate::support::Client, round: usize| {
+        for n in 0..KEYS {
+            let [string, counter, set] = ["string", "counter", "set"].map(|name| format!("{name}:{round}:{n}"));
+            let ends = |key: &str| format!("PEXPIRE {key} 1000");
+            for command in [
+                format!("SET {string} v PX 1000"),
+                format!("INCR {counter}"),
+                ends(&counter),
+                format!("SADD {set} m"),
+                ends(&set),
+            ] {
+                client.run(&command);
+            }
+        }
+    };
+    clients.iter_mut().for_each(|client| assert_eq!(client.run("CONFIG SET expiry-grace-ms 1000"), "OK"));
+    clients[0].run("SET kept v");
+    write(&mut clients[0], 0);
+    c.kill();
+    clients[0].until("DOT.LAYOUT SHOW", |shown| shown.matches("alive\n1").count() == 2);
+    write(&mut clients[0], 1);
+    clients[0].until("DBSIZE", |count| count == "1");
+    // Nothing is left in the records: no value, no reset of a counter and no memory of the expiry.
+    for key in (0..KEYS).step_by(20).flat_map(|n| ["string", "counter", "set"].map(|name| format!("{name}:1:{n}"))) {
+        clients[0].until(&format!("DOT.EXPLAIN {key}"), |it| it.matches("cells-total\n0\n").count() == 2);
+    }
+    let c = Process::serve(&data.path().join("c"), &["--name", "c", "--join", &a.peer_address()]);
+    until_well(&[&a, &b, &c]);
+    assert_eq!([c.client().run("KEYS *"), c.client().run("DBSIZE")], ["kept", "1"]);
+}

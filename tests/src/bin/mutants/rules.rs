@@ -1,0 +1,113 @@
+//! The merge rules of `docs/guarantees.md`, each taken out. The check against their specification must notice.
+
+use super::Mutant;
+
+const GUARANTEES: &[&str] = &["test", "-p", "server", "--test", "guarantees"];
+
+pub(super) const RULES: &[Mutant] = &[
+    Mutant {
+        name: "a TTL of one sibling ends all",
+        file: "crdt/src/rules/ttl.rs",
+        guard: "Err(_) => self.unlabelled.filter(|limit| at < limit.cutoff())?.finite_ms(),",
+        instead: "Err(_) => self.values.first().map(|it| it.1).filter(|_| at > Hlc(0)),",
+        world: GUARANTEES,
+    },
+    Mutant {
+        name: "a TTL ends later writes too",
+        file: "crdt/src/rules/ttl.rs",
+        guard: "_ => entry.at < cutoff,",
+        instead: "_ => cutoff > Hlc(0),",
+        world: GUARANTEES,
+    },
+    Mutant {
+        name: "the shortest TTL of a key holds",
+        file: "crdt/src/rules/ttl.rs",
+        guard: "Label::KeyTtl => ttls.key = ttls.key.max(limit),",
+        instead: "Label::KeyTtl => ttls.key = ttls.key.min(limit).or(limit),",
+        world: GUARANTEES,
+    },
+    Mutant {
+        name: "a survivor of a removal loses its TTL",
+        file: "crdt/src/rules/ttl.rs",
+        guard: "ttls.key = ttls.key.or(kept);",
+        instead: "let _ = kept;",
+        world: GUARANTEES,
+    },
+    Mutant {
+        name: "an expiry is not remembered",
+        file: "replica/src/partition/ttl.rs",
+        guard: "if sweep != Some(Sweep::AllHeard) && !self.is_alone() {",
+        instead: "if false {",
+        world: GUARANTEES,
+    },
+    Mutant {
+        name: "a minority removes expired keys",
+        file: "replica/src/core/endings.rs",
+        guard: "(grace_ms > 0 && has_majority)",
+        instead: "(grace_ms > 0 || has_majority)",
+        world: GUARANTEES,
+    },
+    Mutant {
+        name: "expired keys are counted",
+        file: "replica/src/partition/deadlines.rs",
+        guard: "census.expired.insert(hash_of(&key));",
+        instead: "",
+        world: GUARANTEES,
+    },
+    Mutant {
+        name: "increments add only to canonical numbers",
+        file: "crdt/src/reading.rs",
+        guard: "number::parse(&it.value).is_some())",
+        instead: "crate::Decimal::canonical(&it.value).is_some())",
+        world: GUARANTEES,
+    },
+    Mutant {
+        name: "the later ZADD GT shows",
+        file: "crdt/src/reading.rs",
+        guard: "(is_beaten(it), Reverse((it.at, it.dot)))",
+        instead: "(is_beaten(it) && false, Reverse((it.at, it.dot)))",
+        world: GUARANTEES,
+    },
+    Mutant {
+        name: "APPEND replaces every sibling",
+        file: "replica/src/partition/write.rs",
+        guard: "live.iter().filter(is_replaced).map(",
+        instead: "live.iter().filter(|it| is_replaced(it) || true).map(",
+        world: GUARANTEES,
+    },
+    Mutant {
+        name: "a group skips late entries",
+        file: "server/src/stream/progress.rs",
+        guard: "id <= self.last && is_seen &&",
+        instead: "id <= self.last && (is_seen || true) &&",
+        world: GUARANTEES,
+    },
+    Mutant {
+        name: "increments add to a blind value",
+        file: "replica/src/core/coordinate/write.rs",
+        guard: "is_blind: !self.may_read(partition)",
+        instead: "is_blind: false",
+        world: GUARANTEES,
+    },
+    Mutant {
+        name: "a blind push lands in the middle",
+        file: "crdt/src/rules/rank.rs",
+        guard: "at.0.min(MIDDLE / 2)",
+        instead: "at.0.min(0)",
+        world: GUARANTEES,
+    },
+    Mutant {
+        name: "a stand-in answers with its part",
+        file: "replica/src/core/coordinate/read.rs",
+        guard: "_ => !is_whole(&CellId::value()),",
+        instead: "_ => false,",
+        world: GUARANTEES,
+    },
+    Mutant {
+        name: "a sweep does not see the write of the same event",
+        file: "replica/src/core/endings.rs",
+        guard: "self.end_keys(step, &view, partition);",
+        instead: "self.apart(step, |this, step| this.end_keys(step, &view, partition));",
+        world: GUARANTEES,
+    },
+];
