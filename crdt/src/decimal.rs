@@ -98,6 +98,11 @@ impl Decimal {
         Some(Self { whole: i64::try_from(units / ONE).ok()?, part: (units % ONE) as i64 })
     }
 
+    /// The text of so many units; beyond 64 bits, without the digits behind the point.
+    pub(crate) fn text_of(units: i128) -> String {
+        Self::of(units).map_or_else(|| (units / ONE).to_string(), |number| number.to_string())
+    }
+
     /// The nearest there is.
     pub(crate) fn saturating(units: i128) -> Self {
         Self::of(units).unwrap_or(Self { whole: if units < 0 { i64::MIN } else { i64::MAX }, part: 0 })

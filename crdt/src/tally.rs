@@ -94,13 +94,17 @@ impl<A: Actor> Tallies<A> {
     /// The sum of the increments that no visible reset has seen; saturates at the ends of `i64`.
     #[must_use]
     pub fn value(&self) -> Decimal {
+        Decimal::saturating(self.units())
+    }
+
+    pub(crate) fn units(&self) -> i128 {
         let counted = self.live.iter().filter(|(dot, tally)| self.is_latest(dot, tally)).map(|(dot, tally)| {
             let mark = self.mark(&run_of(dot, tally), tally.reset);
             // Whoever has seen a later event of the run has seen this one.
             let is_seen = mark.upto >= dot.counter;
             if is_seen { 0 } else { tally.total.units() - mark.total.units() }
         });
-        Decimal::saturating(counted.fold(0, i128::saturating_add))
+        counted.fold(0, i128::saturating_add)
     }
 
     /// Is no later tally of its run live?

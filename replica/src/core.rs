@@ -615,7 +615,13 @@ impl Core {
             // The clock was set back. What is written now is not to be dated ahead until that time has come.
             self.hlc = HybridClock::new(MAX_DRIFT_MS);
         }
-        Moment { at: self.hlc.tick(now.wall_ms), wall_ms: now.wall_ms, is_blind: false, sweep: None }
+        Moment {
+            at: self.hlc.tick(now.wall_ms),
+            wall_ms: now.wall_ms,
+            is_blind: false,
+            labels_ttls: self.settings.labels_ttls,
+            sweep: None,
+        }
     }
 
     /// Clock readings of others are followed, so that what is written next is later than what was seen; one that is

@@ -453,6 +453,7 @@ fn settings(node: &Node) -> Settings {
         log_bytes,
         request_bytes,
         expiry_grace_ms: node.config.expiry_grace_ms.get(),
+        labels_ttls: node.peers.all_have(replica::Capabilities::LABELS),
         ..Settings::default()
     }
 }

@@ -32,6 +32,9 @@ pub enum Label<A> {
     KeptTtl,
     /// The key has expired, and so has what was written to it before this time.
     Expired(Hlc),
+    /// A value that was computed, in one or more steps, from the value with this dot while that had a TTL. A longer TTL
+    /// that the other is given concurrently holds for this one too.
+    Origin(Dot<A>),
 }
 
 const TAGS: u64 = 16;
@@ -51,6 +54,7 @@ impl<A: Actor> Label<A> {
             Label::Least => (3, own, 0),
             Label::Addend => (4, own, 0),
             Label::ValueTtl(value) => (5, value, 0),
+            Label::Origin(value) => (9, value, 0),
             Label::KeyTtl => (6, own, 0),
             Label::KeptTtl => (7, own, 0),
             Label::Expired(before) => (8, own, i64::try_from(before.0).unwrap_or(i64::MAX)),
@@ -67,6 +71,7 @@ impl<A: Actor> Label<A> {
                 .filter(|code| mark.upto == 0 && code / TAGS == tie(dot.counter))?;
             Some(match code % TAGS {
                 5 => Label::ValueTtl(run.clone()),
+                9 => Label::Origin(run.clone()),
                 _ if run != dot => return None,
                 1 => Label::Blind,
                 2 => Label::Greatest,
@@ -78,6 +83,12 @@ impl<A: Actor> Label<A> {
                 _ => return None,
             })
         })
+    }
+
+    /// The dot in the entry's [`Label::Origin`].
+    #[must_use]
+    pub fn origin(dot: &Dot<A>, entry: &Entry<A>) -> Option<Dot<A>> {
+        Self::all(dot, entry).find_map(|label| if let Label::Origin(origin) = label { Some(origin) } else { None })
     }
 
     /// Does the entry have this label?

@@ -45,21 +45,21 @@ pub fn addends<A: Actor>(cell: &Cell<A>) -> impl Iterator<Item = (&Dot<A>, &[u8]
 
 /// The increments of a cell, to be added to each of its bases.
 pub(crate) struct Increments<'c> {
-    exact: Decimal,
+    /// The sum of the tallies, as text.
+    exact: Vec<u8>,
     addends: Vec<&'c [u8]>,
 }
 
 impl<'c> Increments<'c> {
     pub(crate) fn of<A: Actor>(cell: &'c Cell<A>) -> Self {
-        Self { exact: tallies(cell).value(), addends: addends(cell).map(|(_, text)| text).collect() }
+        Self {
+            exact: Decimal::text_of(tallies(cell).units()).into_bytes(),
+            addends: addends(cell).map(|(_, text)| text).collect(),
+        }
     }
 
     pub(crate) fn added_to(&self, base: &[u8]) -> Vec<u8> {
-        if let Some(base) = exactly::<Decimal>(base).filter(|_| self.addends.is_empty()) {
-            return Decimal::saturating(base.units() + self.exact.units()).to_string().into_bytes();
-        }
-        let exact = self.exact.to_string();
-        sum(&[&[base], &self.addends[..], &[exact.as_bytes()]].concat())
+        sum(&[&[base], &self.addends[..], &[&self.exact]].concat())
     }
 }
 

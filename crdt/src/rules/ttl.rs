@@ -83,23 +83,31 @@ impl<A: Actor> Ttls<A> {
         self.key?.finite_ms()
     }
 
-    /// When the value of a string expires that was written with this dot at this time.
+    /// When a value of a string expires.
     #[must_use]
-    pub fn value_ms(&self, dot: &Dot<A>, at: Hlc) -> Option<u64> {
-        match self.values.binary_search_by(|(value, _)| value.cmp(dot)) {
-            Ok(found) => Some(self.values[found].1).filter(|ms| *ms != NEVER_MS),
-            Err(_) => self.unlabelled.filter(|limit| at < limit.cutoff())?.finite_ms(),
+    pub fn value_ms(&self, dot: &Dot<A>, entry: &Entry<A>) -> Option<u64> {
+        let of =
+            |dot: &Dot<A>| self.values.binary_search_by(|(value, _)| value.cmp(dot)).ok().map(|at| self.values[at].1);
+        match of(dot).max(Label::origin(dot, entry).as_ref().and_then(of)) {
+            Some(ms) => Some(ms).filter(|ms| *ms != NEVER_MS),
+            None => self.unlabelled.filter(|limit| entry.at < limit.cutoff())?.finite_ms(),
+        }
+    }
+
+    /// When the sibling of a string expires that has this dot, be it a value or a counter's total.
+    #[must_use]
+    pub fn sibling_ms(&self, string: &Cell<A>, dot: &Dot<A>) -> Option<u64> {
+        match string.get(dot).filter(|entry| !number::is_increment(dot, entry)) {
+            Some(entry) => self.value_ms(dot, entry),
+            None => self.key_ms(),
         }
     }
 
     /// The expiry time that a key shows: that of its string's winner, else its own. `string` has nothing expired in it.
     #[must_use]
     pub fn shown_ms(&self, string: &Cell<A>, now_ms: u64) -> Option<u64> {
-        let winner = reading::siblings(string).into_iter().next();
-        match winner.filter(|it| string.get(it.dot).is_some_and(|entry| !number::is_increment(it.dot, entry))) {
-            Some(winner) => self.value_ms(winner.dot, winner.at),
-            None => self.key_ms().filter(|ms| *ms > now_ms),
-        }
+        let winner = reading::siblings(string).first().map(|winner| winner.dot);
+        winner.map_or(self.key_ms(), |dot| self.sibling_ms(string, dot)).filter(|ms| *ms > now_ms)
     }
 
     /// What was written before this time has expired, the values of a string aside.
@@ -135,7 +143,7 @@ impl<A: Actor> Ttls<A> {
     /// The dots of the entries that have expired in a cell of the key. `is_string`: it is the cell of a string.
     #[must_use]
     pub fn expired_in(&self, cell: &Cell<A>, is_string: bool, now_ms: u64) -> Vec<Dot<A>> {
-        let is_over = |dot: &Dot<A>, entry: &Entry<A>| self.value_ms(dot, entry.at).is_some_and(|ms| ms <= now_ms);
+        let is_over = |dot: &Dot<A>, entry: &Entry<A>| self.value_ms(dot, entry).is_some_and(|ms| ms <= now_ms);
         // Increments last as long as a value that they add to.
         let has_base = is_string && cell.iter().any(|(dot, it)| number::is_base(dot, it) && !is_over(dot, it));
         let cutoff = if has_base { Hlc::default() } else { self.cutoff(now_ms) };

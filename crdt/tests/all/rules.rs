@@ -140,6 +140,14 @@ fn a_label_that_an_earlier_release_has_copied_to_another_entry_means_nothing() {
     }
 }
 
+#[test]
+fn concurrent_increments_add_up_beyond_64_bits() {
+    let tally = Content::Tally(crdt::Tally { run: 1, total: i64::MAX.into(), reset: crdt::Mark::default() });
+    let cell =
+        DotFun::from_iter(["a", "b"].map(|actor| (Dot::new(actor, 1), Entry { at: Hlc(1), content: tally.clone() })));
+    assert_eq!(reading::winner(&cell).as_deref(), Some(&b"18446744073709551614"[..]));
+}
+
 quickcheck! {
     fn a_push_lands_beyond_what_it_has_seen_and_what_was_pushed_earlier(seen: u64, earlier: u32, later: u32) -> bool {
         let (earlier, later) = (Hlc(earlier.into()), Hlc(u64::from(earlier) + u64::from(later) + 1));

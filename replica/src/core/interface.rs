@@ -103,6 +103,9 @@ pub struct Settings {
     pub over_after_ms: u64,
     /// While an owner is silent, a majority of the owners removes the keys that have been expired for this long. 0: never.
     pub expiry_grace_ms: u64,
+    /// Has every node [`Capabilities::LABELS`](crate::Capabilities::LABELS)? If not, a TTL is written for the whole key: such a
+    /// node would not carry a value's own TTL over to the value that replaces it.
+    pub labels_ttls: bool,
 }
 
 impl Default for Settings {
@@ -123,6 +126,7 @@ impl Default for Settings {
             verify_every_ms: 10_000,
             over_after_ms: 24 * 60 * 60 * 1_000,
             expiry_grace_ms: 60 * 60 * 1_000,
+            labels_ttls: true,
         }
     }
 }

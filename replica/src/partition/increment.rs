@@ -99,7 +99,7 @@ impl Partition {
             let (text, folded) = (by.text(), if own.len() < ADDENDS { &[][..] } else { &own });
             let sum = number::sum(&folded.iter().map(|(_, text)| *text).chain([&text[..]]).collect::<Vec<_>>());
             let seen = folded.iter().map(|(dot, _)| **dot).collect();
-            self.put_over(txn, open, cell, (&Put::Value(&sum), Some(Label::Addend)), seen, writing);
+            self.put_over(txn, open, cell, (&Put::Value(&sum), &[Label::Addend]), seen, writing);
             return Ok(());
         };
         match reading::tallies(live).increment(&self.mint(), exact) {

@@ -208,7 +208,19 @@ impl<'a, 's> Keys<'a, 's> {
     /// # Errors
     /// As [`Keys::write`].
     pub fn edit(&mut self, key: &[u8], value: &[u8]) -> Result<(), Failure> {
-        self.change(key, Some(CellKind::Value), |partition, txn, open, own| partition.edit(txn, open, value, own))
+        self.change(key, Some(CellKind::Value), |partition, txn, open, own| {
+            partition.edit(txn, open, (value, false), own)
+        })
+    }
+
+    /// Replaces all siblings of a string with a value that was computed from them. It keeps their longest TTL.
+    ///
+    /// # Errors
+    /// As [`Keys::write`].
+    pub fn join(&mut self, key: &[u8], value: &[u8]) -> Result<(), Failure> {
+        self.change(key, Some(CellKind::Value), |partition, txn, open, own| {
+            partition.edit(txn, open, (value, true), own)
+        })
     }
 
     /// Replaces a cell with a value that merges as its label says: [`Label::Greatest`] or [`Label::Least`].
@@ -225,7 +237,7 @@ impl<'a, 's> Keys<'a, 's> {
         self.change(key, Some(cell.kind), |partition, txn, open, own| {
             let cell = partition.load_cell(txn, open, cell.clone())?;
             let seen = cell.state.live.dots().copied().collect();
-            partition.put_over(txn, open, cell, (&Put::Value(value), Some(label)), seen, own);
+            partition.put_over(txn, open, cell, (&Put::Value(value), &[label]), seen, own);
             Ok(())
         })
     }

@@ -18,6 +18,8 @@ type Which<'f> = &'f dyn Fn(&[Label<Actor>]) -> bool;
 pub(super) struct Before {
     is_present: bool,
     shown_ms: Option<u64>,
+    /// The values of its string with their expiry times, if it has any TTL.
+    values: Vec<(Dot, Option<u64>)>,
     /// The time of its [`Label::Expired`].
     remembered: Option<Hlc>,
     /// How many events had been made.
@@ -34,6 +36,11 @@ fn is_memory(labels: &[Label<Actor>]) -> bool {
 
 fn is_of_value(label: &Label<Actor>) -> bool {
     matches!(label, Label::ValueTtl(_))
+}
+
+/// The dots under which a value of a string may have a TTL.
+fn names_of((dot, entry): (&Dot, &Entry)) -> impl Iterator<Item = Dot> + use<> {
+    std::iter::once(*dot).chain(Label::origin(dot, entry))
 }
 
 /// Is the entry the memory of an expiry? A sweep removes that, not the settling of resets.
@@ -75,10 +82,13 @@ impl Partition {
     ) -> Result<(), StoreError> {
         let string = &open.record.value.live;
         let values = string.iter().filter(|(dot, entry)| number::value(dot, entry).is_some());
-        let mut labels: Vec<_> = values.map(|(dot, _)| Label::ValueTtl(*dot)).collect();
+        let mut labels: Vec<_> = values.flat_map(names_of).map(Label::ValueTtl).collect();
         let is_counter = string.iter().any(|(dot, entry)| number::is_increment(dot, entry));
         if labels.is_empty() || is_counter || open.record.kinds_present() > 1 {
             labels.push(Label::KeyTtl);
+        }
+        if !writing.moment.labels_ttls {
+            labels.clear();
         }
         writing.written.changed += u64::from(!open.record.has_deadline);
         self.replace_ttls(txn, open, &|labels| !is_memory(labels), Some((text.to_vec(), labels)), writing)
@@ -92,6 +102,9 @@ impl Partition {
         (values, ms): (&[Dot], u64),
         writing: &mut Writing,
     ) -> Result<(), StoreError> {
+        if !writing.moment.labels_ttls {
+            return self.set_ttl(txn, open, &text_of(Some(ms)), writing);
+        }
         let mut labels: Vec<_> = values.iter().copied().map(Label::ValueTtl).collect();
         labels.extend(values.is_empty().then_some(Label::KeyTtl));
         self.replace_ttls(txn, open, &|theirs| theirs == labels, Some((text_of(Some(ms)), labels.clone())), writing)
@@ -118,7 +131,7 @@ impl Partition {
                 let cell = self.load_cell(txn, open, id)?;
                 let seen = ttls.expired_in(&cell.state.live, cell.id.kind == CellKind::Value, now_ms);
                 if !seen.is_empty() {
-                    self.put_over(txn, open, cell, (&Put::Expired, None), seen.into_iter().collect(), writing);
+                    self.put_over(txn, open, cell, (&Put::Expired, &[]), seen.into_iter().collect(), writing);
                 }
             }
         }
@@ -159,7 +172,7 @@ impl Partition {
         open: &mut OpenKey,
         writing: &mut Writing,
     ) -> Result<(), StoreError> {
-        let live: Context = open.record.value.live.dots().copied().collect();
+        let live: Context = open.record.value.live.iter().flat_map(names_of).collect();
         let is_unused = |label: &Label<Actor>| matches!(label, Label::ValueTtl(value) if !live.contains(value));
         self.replace_ttls(txn, open, &|labels| !labels.is_empty() && labels.iter().all(is_unused), None, writing)
     }
@@ -174,8 +187,8 @@ impl Partition {
         let ttls = Ttls::of(&cell);
         let left = self.ttls(txn, open)?;
         for (dot, entry) in string.iter().filter(|(dot, entry)| number::value(dot, entry).is_some()) {
-            let ms = ttls.value_ms(dot, entry.at);
-            if left.as_ref().and_then(|left| left.value_ms(dot, entry.at)) != ms {
+            let ms = ttls.value_ms(dot, entry);
+            if left.as_ref().and_then(|left| left.value_ms(dot, entry)) != ms {
                 self.replace_ttls(txn, open, &|_| false, Some((text_of(ms), vec![Label::ValueTtl(*dot)])), writing)?;
             }
         }
@@ -208,10 +221,14 @@ impl Partition {
         let remembered = ttls.filter(|it| it.remembered_since_ms().is_some()).map(|ttls| ttls.cutoff(now_ms));
         writing.moment.at = writing.moment.at.max(remembered.unwrap_or_default());
         let shown_ms = ttls.and_then(|ttls| ttls.shown_ms(&open.record.value.live, now_ms));
-        Before { is_present: open.record.is_present(), shown_ms, remembered, events: writing.changes.len() }
+        let values = open.record.value.live.iter().filter(|(dot, entry)| number::value(dot, entry).is_some());
+        let values =
+            ttls.map_or(Vec::new(), |ttls| values.map(|(dot, entry)| (*dot, ttls.value_ms(dot, entry))).collect());
+        Before { is_present: open.record.is_present(), shown_ms, values, remembered, events: writing.changes.len() }
     }
 
-    /// Gives what a write has made the TTL that the key showed. A key that comes or goes has none.
+    /// Gives a new value the longest TTL of those it has replaced, and all else that a write has made the TTL that the key
+    /// showed. A key that comes or goes has none.
     pub(super) fn after_write(
         &mut self,
         txn: &mut Txn<'_>,
@@ -240,8 +257,11 @@ impl Partition {
             self.replace_ttls(txn, open, &|labels| !is_memory(labels), None, writing)?;
         } else if keeps {
             self.drop_unused_ttls(txn, open, writing)?;
-            if before.shown_ms.is_some() && !values.is_empty() {
-                self.replace_ttls(txn, open, &|_| false, Some((text_of(before.shown_ms), values)), writing)?;
+            let replaced = before.values.iter().filter(|(dot, _)| open.record.value.live.get(dot).is_none());
+            let longest = replaced.map(|(_, ms)| *ms).reduce(|x, y| x.zip(y).map(|(x, y)| x.max(y)));
+            let ms = longest.unwrap_or(before.shown_ms);
+            if ms.is_some() && !values.is_empty() {
+                self.replace_ttls(txn, open, &|_| false, Some((text_of(ms), values)), writing)?;
             }
             if has_other {
                 self.keep_key_ttl(txn, open, before.shown_ms, writing)?;

@@ -32,6 +32,8 @@ pub(crate) struct Moment {
     pub(crate) wall_ms: u64,
     /// Does the writer lack what the owners have?
     pub(crate) is_blind: bool,
+    /// Does every node read TTLs by their labels?
+    pub(crate) labels_ttls: bool,
     /// Is it a sweep? Its [`Write::RemoveKey`] removes only what has expired by `wall_ms`.
     pub(crate) sweep: Option<Sweep>,
 }
@@ -272,34 +274,36 @@ impl Partition {
         writing: &mut Writing,
     ) {
         let seen: Context = cell.state.live.dots().copied().collect();
-        self.put_over(txn, open, cell, (put, None), seen, writing);
+        self.put_over(txn, open, cell, (put, &[]), seen, writing);
     }
 
-    /// Replaces these dots of a cell. A value gets the label, or else that of a blind write if it is one.
+    /// Replaces these dots of a cell. A value gets the labels, and that of a blind write if it is one.
     pub(super) fn put_over(
         &mut self,
         txn: &mut Txn<'_>,
         open: &mut OpenKey,
         cell: OpenCell,
-        (put, label): (&Put<'_>, Option<Label<Actor>>),
+        (put, labels): (&Put<'_>, &[Label<Actor>]),
         seen: Context,
         writing: &mut Writing,
     ) {
         let mut content = self.content(&cell, &seen, put, &[]);
         let may_count = matches!(cell.id.kind, CellKind::Value | CellKind::Field | CellKind::Score);
-        let label = label.or((writing.moment.is_blind && may_count).then_some(Label::Blind));
-        if let (Some(label), Some(content @ Content::Value { .. })) = (label, &mut content) {
-            label.attach(&self.mint(), content);
+        let is_plain = labels.iter().all(|label| matches!(label, Label::Origin(_)));
+        let blind = (writing.moment.is_blind && may_count && is_plain).then_some(Label::Blind);
+        if let Some(content @ Content::Value { .. }) = &mut content {
+            labels.iter().chain(&blind).for_each(|label| label.attach(&self.mint(), content));
         }
         self.change(txn, open, cell, content, seen, writing);
     }
 
-    /// Replaces the winner of a string and its equals with a value that was computed from it. Other siblings stay.
+    /// Replaces the winner of a string and its equals with a value that was computed from it. Other siblings stay,
+    /// unless the value `joins` them all.
     pub(super) fn edit(
         &mut self,
         txn: &mut Txn<'_>,
         open: &mut OpenKey,
-        value: &[u8],
+        (value, joins): (&[u8], bool),
         writing: &mut Writing,
     ) -> Result<(), StoreError> {
         let cell = self.load_cell(txn, open, CellId::value())?;
@@ -318,10 +322,15 @@ impl Partition {
             }
             None => is_counter,
         };
-        let seen = live.iter().filter(is_replaced).map(|(dot, _)| *dot).collect();
-        let label = Some(Label::Blind).filter(|blind| entry.is_some_and(|(dot, entry)| blind.is_on(dot, entry)));
+        let seen = live.iter().filter(|it| joins || is_replaced(it)).map(|(dot, _)| *dot).collect();
+        let mut labels = Vec::new();
+        if let Some((dot, entry)) = entry {
+            labels.extend(Some(Label::Blind).filter(|blind| blind.is_on(dot, entry)));
+            let has_ttl = self.ttls(txn, open)?.is_some_and(|ttls| ttls.value_ms(dot, entry).is_some());
+            labels.extend(has_ttl.then(|| Label::Origin(Label::origin(dot, entry).unwrap_or(*dot))));
+        }
         writing.written.changed += u64::from(!cell.was_present);
-        self.put_over(txn, open, cell, (&Put::Value(value), label), seen, writing);
+        self.put_over(txn, open, cell, (&Put::Value(value), &labels), seen, writing);
         Ok(())
     }
 

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crdt::reading;
+use crdt::rules::Ttls;
 use replica::{Answer, ByteString, CellId, CellKind, CellState, Found, Keys, Observed, Operation, Read, Write};
 use tokio::time::{Instant, timeout_at};
 
@@ -298,13 +299,22 @@ fn set_there(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node
     }
     let written = keys.write(key, &write)?;
     if let Some(ends_ms) = ends_ms {
-        // Siblings that the context has not seen keep their own TTLs.
-        let found = keys.read(key, &Read::Cells(vec![cell.clone()]))?;
-        let siblings = found.cell(&cell).into_iter().flat_map(|cell| cell.live.dots().copied());
-        keys.expire_only(key, &siblings.filter(|dot| written.own.context.contains(dot)).collect::<Vec<_>>(), ends_ms)?;
+        expire_written(key, &written, ends_ms, keys)?;
         keys.note(key, "expire");
     }
     Ok(Reply::Array(vec![node.seals.seal(&written.own, key, &cell), Reply::Integer(written.siblings as i64)]))
+}
+
+/// Gives a TTL to the values of a string that a write has made. Other siblings keep theirs.
+fn expire_written(
+    key: &[u8],
+    written: &replica::Written,
+    at_ms: u64,
+    keys: &mut Keys<'_, '_>,
+) -> Result<(), replica::Failure> {
+    let found = keys.read(key, &Read::Cells(vec![CellId::value()]))?;
+    let siblings = found.cell(&CellId::value()).into_iter().flat_map(|cell| cell.live.dots().copied());
+    keys.expire_only(key, &siblings.filter(|dot| written.own.context.contains(dot)).collect::<Vec<_>>(), at_ms)
 }
 
 /// For people at a prompt: replaces all siblings the coordinator sees with one value.
@@ -358,6 +368,15 @@ fn resolve(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>)
     let value = chosen.map_or(arguments.get(3), Vec::as_slice);
     let put = Write::Put(cell.kind, vec![(ByteString(cell.name.clone()), ByteString::from(value))]);
     let written = keys.write(key, &put)?;
+    // A new value gets the longest TTL of those it replaces, and a chosen sibling keeps its own.
+    let ttls = found
+        .cell(&CellId::deadline())
+        .filter(|_| cell.kind == CellKind::Value && !["BITOR", "VALUE"].contains(&how.as_str()));
+    let own_ms = live.zip(ttls).and_then(|(live, ttls)| {
+        let chosen = reading::siblings(live).into_iter().find(|sibling| sibling.value == value)?;
+        Ttls::of(&ttls.live).sibling_ms(live, chosen.dot)
+    });
+    own_ms.map_or(Ok(()), |ms| expire_written(key, &written, ms, keys))?;
     Ok(Reply::Array(vec![node.seals.seal(&written.own, key, &cell), Reply::Integer(1)]))
 }
 

@@ -7,7 +7,7 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use crdt::reading;
-use crdt::rules::{Ttls, number};
+use crdt::rules::Ttls;
 use replica::{
     ByteString, Capabilities, CellId, CellKind, Failure, Found, KeyHash, Keys, Operation, Position, Read, Start,
 };
@@ -174,12 +174,7 @@ fn export(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) 
 /// time does for all.
 fn own_ttls(found: &Found) -> Option<Vec<Vec<u8>>> {
     let (ttls, string) = (Ttls::of(&found.cell(&CellId::deadline())?.live), &found.cell(&CellId::value())?.live);
-    let of =
-        |it: reading::Sibling<'_, _>| match string.get(it.dot).is_some_and(|entry| number::is_increment(it.dot, entry))
-        {
-            true => ttls.key_ms(),
-            false => ttls.value_ms(it.dot, it.at),
-        };
+    let of = |it: reading::Sibling<'_, _>| ttls.sibling_ms(string, it.dot);
     let mut times: Vec<Option<u64>> = reading::siblings(string).into_iter().rev().map(of).collect();
     times.push(if found.kinds_present > 1 { ttls.key_ms() } else { found.deadline_ms });
     let text = |ms: &Option<u64>| ms.unwrap_or(0).to_string().into_bytes();

@@ -63,12 +63,6 @@ fn value_of(keys: &Keys<'_, '_>, key: &[u8]) -> Result<Option<(Sketch, bool)>, R
     joined(&of_kind(keys, key, CellKind::Value, &Read::Cells(vec![CellId::value()]))?)
 }
 
-/// Writes a sketch in place of all the siblings that it joins.
-fn put(keys: &mut Keys<'_, '_>, key: &[u8], sketch: &Sketch) -> Result<(), Refused> {
-    keys.write(key, &replica::Write::Put(CellKind::Value, vec![("".into(), sketch.to_bytes().into())]))?;
-    Ok(())
-}
-
 fn pfadd(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, _: &Arc<Node>) -> Done {
     let before = value_of(keys, arguments.get(1))?;
     let mut changes = before.is_none();
@@ -77,7 +71,7 @@ fn pfadd(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, _: &Arc<Node>) -> D
         changes |= hll.add(thing);
     }
     if changes || has_siblings {
-        put(keys, arguments.get(1), &hll)?;
+        keys.join(arguments.get(1), &hll.to_bytes())?;
     }
     Ok(Reply::Integer(changes.into()))
 }
@@ -137,6 +131,6 @@ fn pfmerge(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -
 fn join(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, _: &Arc<Node>) -> Done {
     let (mut hll, _) = value_of(keys, arguments.get(1))?.unwrap_or_default();
     unite(&mut hll, &parse(arguments.get(2))?)?;
-    put(keys, arguments.get(1), &hll)?;
+    keys.join(arguments.get(1), &hll.to_bytes())?;
     Ok(Reply::ok())
 }

@@ -54,6 +54,8 @@ struct Fact {
     name: String,
     /// By the hybrid clock.
     at: u64,
+    /// The value with a TTL that this one was computed from, in one or more steps.
+    origin: Option<Id>,
     what: What,
 }
 
@@ -180,7 +182,9 @@ impl Side<'_> {
     fn make(&mut self, key: &str, of: Type, name: &str, what: What) -> Id {
         *self.facts += 1;
         let (id, at) = (*self.facts, self.moment.stamps.get(key).copied().unwrap_or(self.moment.wall_ms << 16));
-        self.history.facts.insert(id, Fact { id, key: key.to_owned(), of, name: name.to_owned(), at, what });
+        self.history
+            .facts
+            .insert(id, Fact { id, key: key.to_owned(), of, name: name.to_owned(), at, origin: None, what });
         id
     }
 
@@ -217,21 +221,23 @@ impl Side<'_> {
         });
     }
 
-    /// Writes a string in place of the winner and its equals.
-    fn edit(&mut self, key: &str, text: &str) {
+    /// Writes a string in place of the winner and its equals, or of all siblings if it `joins` them.
+    fn edit(&mut self, key: &str, text: &str, joins: bool) {
         self.write(key, |side| {
             let winner = side.siblings(key, Type::String, "").into_iter().next();
             let (old, fact) = winner.map_or((None, None), |it| (Some(it.text), it.fact));
             let is_blind = fact.as_ref().is_some_and(|fact| fact.value().unwrap().1 == How::Blind);
             let is_counter = fact.as_ref().is_none_or(Fact::is_base);
+            let origin = fact.as_ref().filter(|_| side.ttl(key).is_some()).map(|it| it.origin.unwrap_or(it.id));
             let base = fact.as_ref().and_then(Fact::value).map(|it| it.0);
             let is_replaced = |other: &Fact| match other.value() {
                 Some((text, _)) => Some(text) == base || !other.is_base() && Some(text) == old.as_deref(),
                 None => is_counter,
             };
-            side.replace(side.cell(key, Type::String, "").into_iter().filter(is_replaced));
+            side.replace(side.cell(key, Type::String, "").into_iter().filter(|it| joins || is_replaced(it)));
             let how = if is_blind || side.moment.is_blind { How::Blind } else { How::Plain };
-            side.make(key, Type::String, "", What::Value(text.to_owned(), how));
+            let id = side.make(key, Type::String, "", What::Value(text.to_owned(), how));
+            side.history.facts.get_mut(&id).unwrap().origin = origin;
         });
     }
 

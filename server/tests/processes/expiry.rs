@@ -40,3 +40,15 @@ fn a_dead_node_does_not_stop_expiry() {
     until_well(&[&a, &b, &c]);
     assert_eq!([c.client().run("KEYS *"), c.client().run("DBSIZE")], ["kept", "1"]);
 }
+
+#[test]
+fn a_sibling_that_is_picked_keeps_its_own_ttl() {
+    let node = crate::support::in_memory(&[]);
+    let mut client = node.client();
+    for (how, expected) in [("PICK 1", "4102444800"), ("PICK 2", "-1"), ("BITOR", "-1")] {
+        for command in ["SET k forever", "DOT.SET k - lock EXAT 4102444800", &format!("DOT.RESOLVE k {how}")] {
+            client.run(command);
+        }
+        assert_eq!(client.run("EXPIRETIME k"), expected, "{how}");
+    }
+}

@@ -164,7 +164,7 @@ impl Side<'_> {
         let mut bytes = self.string(key)?.unwrap_or_default().into_bytes();
         bytes.resize(bytes.len().max(len), 0);
         let reply = change(&mut bytes);
-        self.edit(key, std::str::from_utf8(&bytes).unwrap());
+        self.edit(key, std::str::from_utf8(&bytes).unwrap(), false);
         one(reply)
     }
 
@@ -278,7 +278,10 @@ impl Side<'_> {
             ["DOT.RESOLVE", key, how] => {
                 let winner = self.string(key)?.ok_or("ERR")?;
                 let text = if how == "LWW" { winner } else { or(siblings(self, key, Type::String, "")) };
-                (self.put(key, Type::String, "", &text), one(1)).1
+                let own_ttl = self.ttl(key).filter(|_| how == "LWW");
+                self.put(key, Type::String, "", &text);
+                let made = self.cell(key, Type::String, "")[0].id;
+                (own_ttl.into_iter().for_each(|ms| self.set_ttl_of(key, made, ms)), one(1)).1
             }
             ["DOT.IMPORT", key, "string", _, x, y] => {
                 self.write(key, |side| {
@@ -304,7 +307,7 @@ impl Side<'_> {
             _ => return one(before.len()),
         };
         if after != before || words[0] == "PFMERGE" || siblings(key).len() > 1 {
-            self.put(key, Type::String, "", &after.iter().copied().map(char::from).collect::<String>());
+            self.edit(key, &after.iter().copied().map(char::from).collect::<String>(), true);
         }
         if words[0] == "PFADD" { flag(after != before) } else { one("OK") }
     }
@@ -555,6 +558,7 @@ impl Side<'_> {
                 }
                 (self.put(key, Type::Stream, &entry(id), value), one(id)).1
             }
+            ["XDEL", ..] if ids.is_empty() => one(0),
             ["XDEL", _, id] => one(self.remove(key, Type::Stream, &[entry(id)])),
             ["XTRIM", _, "MAXLEN", "1"] => one(remove(self, Type::Stream, &ids[..ids.len().saturating_sub(1)])),
             ["XGROUP", "CREATE", ..] if group.is_some() => Err("BUSYGROUP"),

@@ -30,6 +30,11 @@ impl Fact {
         self.of == Type::String && self.value().is_some()
     }
 
+    /// The facts whose TTLs hold for a value.
+    fn names(&self) -> Vec<Id> {
+        self.origin.into_iter().chain([self.id]).collect()
+    }
+
     fn is_key_ttl(&self) -> bool {
         self.ttl().is_some_and(|ttl| ttl.scope != Scope::Values)
     }
@@ -40,8 +45,16 @@ fn longest<'t>(ttls: impl Iterator<Item = &'t Ttl>) -> Option<u64> {
     ttls.map(|ttl| ttl.ms).collect::<Option<Vec<u64>>>()?.into_iter().max()
 }
 
-fn value_ttl(live: &[Fact], value: Id) -> Option<u64> {
-    longest(live.iter().filter_map(Fact::ttl).filter(|ttl| ttl.values.contains(&value)))
+fn ttl_named(live: &[Fact], names: &[Id]) -> Option<u64> {
+    longest(live.iter().filter_map(Fact::ttl).filter(|ttl| ttl.values.iter().any(|id| names.contains(id))))
+}
+
+fn value_ttl(live: &[Fact], value: &Fact) -> Option<u64> {
+    ttl_named(live, &value.names())
+}
+
+fn is_unused(ttl: &Ttl, live: &[Fact]) -> bool {
+    ttl.scope == Scope::Values && live.iter().flat_map(Fact::names).all(|id| !ttl.values.contains(&id))
 }
 
 fn key_ttl(live: &[Fact]) -> Option<u64> {
@@ -61,7 +74,7 @@ fn cutoff(live: &[Fact], now_ms: u64) -> u64 {
 }
 
 fn value_ttls(live: &[Fact]) -> impl Iterator<Item = Option<u64>> {
-    live.iter().filter_map(Fact::ttl).flat_map(|ttl| &ttl.values).map(|id| value_ttl(live, *id))
+    live.iter().filter_map(Fact::ttl).flat_map(|ttl| &ttl.values).map(|id| ttl_named(live, &[*id]))
 }
 
 /// Has any expiry time of the key passed?
@@ -73,7 +86,7 @@ fn has_expired(fact: &Fact, live: &[Fact], now_ms: u64) -> bool {
     let is_living_base = |it: &Fact| it.is_string_value() && it.is_base() && !has_expired(it, live, now_ms);
     match fact.of {
         Type::Expiry => false,
-        Type::String if fact.is_string_value() => value_ttl(live, fact.id).is_some_and(|ms| ms <= now_ms),
+        Type::String if fact.is_string_value() => value_ttl(live, fact).is_some_and(|ms| ms <= now_ms),
         Type::String if live.iter().any(is_living_base) => false,
         _ => fact.at < cutoff(live, now_ms),
     }
@@ -88,7 +101,7 @@ impl Side<'_> {
     /// The expiry time that a key shows: of a string, the winner's.
     pub(super) fn ttl(&self, key: &str) -> Option<u64> {
         match self.siblings(key, Type::String, "").first() {
-            Some(super::Sibling { fact: Some(winner), .. }) => value_ttl(&self.live(key), winner.id),
+            Some(super::Sibling { fact: Some(winner), .. }) => value_ttl(&self.live(key), winner),
             _ => key_ttl(&self.live(key)).filter(|ms| *ms > self.moment.wall_ms),
         }
     }
@@ -107,7 +120,7 @@ impl Side<'_> {
         let (values, rest): (Vec<_>, Vec<_>) = self.live(key).into_iter().partition(Fact::is_string_value);
         let scope = if rest.iter().any(|fact| fact.of < Type::Group) { Scope::Key } else { Scope::Values };
         self.replace_ttls(key, |_| true);
-        self.make_ttl(key, ms, values.iter().map(|fact| fact.id).collect(), scope);
+        self.make_ttl(key, ms, values.iter().flat_map(Fact::names).collect(), scope);
     }
 
     /// The TTL of one sibling that was just written.
@@ -116,11 +129,13 @@ impl Side<'_> {
         self.make_ttl(key, Some(ms), vec![value], Scope::Values);
     }
 
-    /// A write first removes what has expired. What it makes keeps the TTL that the key showed.
+    /// A write first removes what has expired. A new value keeps the longest TTL of those it replaces, and
+    /// all else the TTL that the key showed.
     pub(super) fn write(&mut self, key: &str, change: impl FnOnce(&mut Self)) {
         self.expire(key, true);
         let (existed, ttl, before) =
             (!self.types(key).is_empty(), self.ttl(key), (*self.facts, self.history.replaced.len()));
+        let earlier = self.live(key);
         change(self);
         if before == (*self.facts, self.history.replaced.len()) {
             return;
@@ -131,9 +146,11 @@ impl Side<'_> {
         let live = self.live(key);
         let (values, others): (Vec<_>, Vec<_>) =
             live.iter().filter(|it| it.id > before.0).partition(|it| it.is_string_value());
-        self.replace_ttls(key, |ttl| ttl.scope == Scope::Values && live.iter().all(|it| !ttl.values.contains(&it.id)));
-        if ttl.is_some() && !values.is_empty() {
-            self.make_ttl(key, ttl, values.iter().map(|fact| fact.id).collect(), Scope::Values);
+        self.replace_ttls(key, |ttl| is_unused(ttl, &live));
+        let replaced = earlier.iter().filter(|it| it.is_string_value() && self.history.replaced.contains(&it.id));
+        let longest = replaced.map(|it| value_ttl(&earlier, it)).reduce(|x, y| Some(x?.max(y?))).unwrap_or(ttl);
+        if longest.is_some() && !values.is_empty() {
+            self.make_ttl(key, longest, values.iter().map(|fact| fact.id).collect(), Scope::Values);
         }
         if !others.is_empty() {
             self.keep_ttl(key, ttl);
@@ -187,7 +204,7 @@ impl Side<'_> {
         }
         self.replace_ttls(key, |ttl| ttl.scope != Scope::Kept && ttl.ms.is_some_and(|ms| ms <= now_ms));
         let left = self.live(key);
-        self.replace_ttls(key, |ttl| ttl.scope == Scope::Values && left.iter().all(|it| !ttl.values.contains(&it.id)));
+        self.replace_ttls(key, |ttl| is_unused(ttl, &left));
     }
 
     /// A node has removed what expired first of a key. Was that due by `until_ms`?

@@ -125,3 +125,21 @@ fn a_rolling_upgrade_under_load_loses_no_acknowledged_write() {
     }
     assert_eq!(nodes[0].client().call(&["SADD", "long", &long]), "1");
 }
+
+#[test]
+#[ignore = "needs a build of 617f1f0"]
+fn a_ttl_of_this_release_outlasts_an_append_by_the_earlier_one() {
+    let data = tempfile::tempdir().unwrap();
+    let old = serve(&released(), &data.path().join("old"), &["--name", "old"]);
+    let new = Process::serve(&data.path().join("new"), &["--name", "new", "--join", &old.peer_address()]);
+    until_well(&[&old, &new]);
+    let (mut at_old, mut at_new) = (old.client(), new.client());
+    (0..30).for_each(|n| assert_eq!(at_new.run(&format!("SET k{n} v EXAT 4102444800")), "OK"));
+    at_old.run("DOT.FAULT CUT old");
+    at_old.until("DOT.LAYOUT SHOW", |shown| shown.matches("alive\n1").count() == 1);
+    (0..30).for_each(|n| assert_eq!(at_old.run(&format!("APPEND k{n} x")), "2"));
+    at_old.run("DOT.FAULT HEAL");
+    at_new.run("DOT.FAULT HEAL");
+    until_well(&[&old, &new]);
+    (0..30).for_each(|n| assert_eq!(at_new.run(&format!("EXPIRETIME k{n}")), "4102444800"));
+}

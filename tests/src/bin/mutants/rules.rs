@@ -8,8 +8,8 @@ pub(super) const RULES: &[Mutant] = &[
     Mutant {
         name: "a TTL of one sibling ends all",
         file: "crdt/src/rules/ttl.rs",
-        guard: "Err(_) => self.unlabelled.filter(|limit| at < limit.cutoff())?.finite_ms(),",
-        instead: "Err(_) => self.values.first().map(|it| it.1).filter(|_| at > Hlc(0)),",
+        guard: "None => self.unlabelled.filter(|limit| entry.at < limit.cutoff())?.finite_ms(),",
+        instead: "None => self.values.first().map(|it| it.1),",
         world: GUARANTEES,
     },
     Mutant {
@@ -71,8 +71,8 @@ pub(super) const RULES: &[Mutant] = &[
     Mutant {
         name: "APPEND replaces every sibling",
         file: "replica/src/partition/write.rs",
-        guard: "live.iter().filter(is_replaced).map(",
-        instead: "live.iter().filter(|it| is_replaced(it) || true).map(",
+        guard: "joins || is_replaced(it)",
+        instead: "joins || is_replaced(it) || true",
         world: GUARANTEES,
     },
     Mutant {
