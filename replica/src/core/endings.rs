@@ -67,7 +67,9 @@ impl Core {
         heard_ms: impl Fn(&NodeId) -> Option<u64>,
     ) -> Option<(u64, Sweep)> {
         let replicas = view.replicas(slot.id);
+        // While this node catches up, another one coordinates the writes.
         if self.amnesia
+            || slot.was_away
             || view.coordinator(slot.id) != Some(self.me.node)
             || slot.visitors().any(|it| view.alive.contains(&it))
         {

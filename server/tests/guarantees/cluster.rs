@@ -40,10 +40,18 @@ fn id(number: usize) -> NodeId {
 }
 
 fn view(me: NodeId, size: usize, alive: Vec<NodeId>) -> Arc<View> {
-    let address = ([127, 0, 0, 1], 1).into();
-    let member = |n| (id(n), Member::starting(format!("n{n}"), address, address, Incarnation(1), PartitionSet::all()));
-    let members = || Members { cluster: ClusterId(Some(id(0).0)), ..Members::new(3, (0..size).map(member).collect()) };
-    let make = || Arc::new(View::new(me, members(), alive.iter().copied().collect()));
+    let with = |is_filled: &dyn Fn(NodeId) -> bool| {
+        let (address, filled) =
+            (([127, 0, 0, 1], 1).into(), |n| if is_filled(id(n)) { PartitionSet::all() } else { PartitionSet::none() });
+        let member = |n| (id(n), Member::starting(format!("n{n}"), address, address, Incarnation(1), filled(n)));
+        let members = Members { cluster: ClusterId(Some(id(0).0)), ..Members::new(3, (0..size).map(member).collect()) };
+        View::new(me, members, alive.iter().copied().collect())
+    };
+    // A node that says that it holds the partition without owning it would count as a former owner.
+    let make = || {
+        let owners = with(&|_| true).replicas(NODE.with(|node| node.slots.partition_of(b"k"))).serving.clone();
+        Arc::new(with(&|node| owners.contains(&node)))
+    };
     VIEWS.with_borrow_mut(|views| Arc::clone(views.entry((me, size, alive.clone())).or_insert_with(make)))
 }
 

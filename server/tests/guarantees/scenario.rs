@@ -190,11 +190,18 @@ impl Run {
     }
 
     fn command(&mut self, node: usize, command: &str, documented: Option<&[String]>) -> Checked {
-        let mut outcome = self.cluster.run(node, command);
-        let rest = outcome.batches.split_off(outcome.batches.iter().take_while(|batch| batch.is_sweep).count());
-        let (after, own): (Vec<_>, Vec<_>) = rest.into_iter().partition(|batch| batch.is_sweep);
-        let changes: Vec<_> = own.into_iter().flat_map(|batch| batch.changes).collect();
-        self.follow(outcome.batches)?;
+        let outcome = self.cluster.run(node, command);
+        let (mut changes, mut after) = (Vec::<replica::Change>::new(), Vec::new());
+        for batch in outcome.batches {
+            let is_written = |swept: &replica::Change| {
+                changes.iter().any(|own| own.place.key().is_none_or(|key| swept.place.key() == Some(key)))
+            };
+            match batch.is_sweep {
+                true if batch.changes.iter().any(is_written) => after.push(batch),
+                true => self.follow(vec![batch])?,
+                false => changes.extend(batch.changes),
+            }
+        }
         let given = essence(command, outcome.reply);
         let expected = self.side(node, outcome.wall_ms, &changes).reply(command, &given);
         for expected in [&expected[..]].into_iter().chain(documented) {
