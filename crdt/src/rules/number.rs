@@ -67,19 +67,24 @@ fn exactly<T: std::str::FromStr>(text: &[u8]) -> Option<T> {
     std::str::from_utf8(text).ok()?.parse().ok()
 }
 
+/// An integer in any form of a decimal, such as `13.0`, or in digits beyond a decimal's range.
+fn whole(text: &[u8]) -> Option<i128> {
+    exactly::<Decimal>(text).filter(|it| it.is_whole()).map(|it| it.whole().into()).or_else(|| exactly(text))
+}
+
 /// The sum of numbers: exact if all are decimals or all are integers, and otherwise that of doubles in the given order.
 ///
 /// ```
 /// use crdt::rules::number::sum;
 ///
 /// assert_eq!(sum(&[b"0.1", b"0.2"]), b"0.3");
-/// assert_eq!(sum(&[b"9223372036854775807", b"1"]), b"9223372036854775808");
+/// assert_eq!(sum(&[b"9223372036854775807", b"1.0"]), b"9223372036854775808");
 /// assert_eq!(sum(&[b"100", b"0.0033333333333333335"]), b"100.00333333333333");
 /// ```
 #[must_use]
 pub fn sum(terms: &[&[u8]]) -> Vec<u8> {
     let decimal = || terms.iter().try_fold(Decimal::default(), |sum, term| sum.checked_add(exactly(term)?));
-    let integer = || terms.iter().try_fold(0_i128, |sum, term| sum.checked_add(exactly(term)?));
+    let integer = || terms.iter().try_fold(0_i128, |sum, term| sum.checked_add(whole(term)?));
     let double =
         || terms.iter().filter_map(|term| parse(term)).fold(0.0, |sum, term| (sum + term).clamp(f64::MIN, f64::MAX));
     let exact = decimal().map(|sum| sum.to_string()).or_else(|| Some(integer()?.to_string()));
