@@ -10,7 +10,7 @@ use super::{Label, number};
 use crate::reading::{self, Cell};
 use crate::{Content, Entry, Hlc};
 
-/// What a TTL cell holds in place of a time after `PERSIST`.
+/// The text of a TTL cell after `PERSIST`.
 pub const NEVER: &[u8] = b"never";
 
 /// The time that stands for [`NEVER`]: the longest.
@@ -110,7 +110,7 @@ impl<A: Actor> Ttls<A> {
         winner.map_or(self.key_ms(), |dot| self.sibling_ms(string, dot)).filter(|ms| *ms > now_ms)
     }
 
-    /// What was written before this time has expired, the values of a string aside.
+    /// The time before which every entry has expired, except the values of a string.
     #[must_use]
     pub fn cutoff(&self, now_ms: u64) -> Hlc {
         let passed = self.key.filter(|limit| limit.ms <= now_ms).map(Limit::cutoff);

@@ -57,7 +57,7 @@ impl Core {
 
     /// Up to which time this node may sweep, and on what grounds. `heard_ms` says when it last knew all that a replica did.
     ///
-    /// Somebody may have renewed a key, so every replica must have been heard since the key expired, and stand-ins must have
+    /// A client may have renewed a key, so every replica must have been heard since the key expired, and stand-ins must have
     /// handed over. While one of them is silent a majority of the owners is enough, once the grace period is over.
     fn sweepable(
         &self,
@@ -86,7 +86,7 @@ impl Core {
         (grace_ms > 0 && has_majority).then(|| (until_ms.saturating_sub(grace_ms), Sweep::AfterGrace))
     }
 
-    /// What is due in a partition by what the other replicas have said so far.
+    /// The sweep that the clocks received from other replicas allow now, if a key is due by it.
     fn due_sweep(&self, view: &View, slot: &Partition, now_ms: u64) -> Option<(u64, Sweep)> {
         let heard_ms =
             |node: &NodeId| slot.peers.get(node).filter(|_| slot.knows_all_of(node)).map(|peer| peer.heard_ms);

@@ -1,4 +1,4 @@
-//! What has expired, for reads: it is hidden at once, and stays in the records until a write or a sweep removes it.
+//! Hides expired entries from reads. They stay in the records until a write or a sweep removes them.
 
 use std::collections::HashMap;
 use std::ops::ControlFlow;
@@ -25,7 +25,7 @@ pub(super) enum Expired {
     All,
 }
 
-/// What was found in large keys, by a key's digest and the number of its expiry times that had passed.
+/// A cache of [`Expired`] for large keys, valid for one digest and one number of passed expiry times.
 #[derive(Debug, Default)]
 pub(super) struct Verdicts(HashMap<Vec<u8>, ((u64, usize), Expired)>);
 

@@ -49,7 +49,7 @@ impl Partition {
         Ok(())
     }
 
-    /// The same where there are digits behind the point.
+    /// Adds a decimal to a cell that is empty or shows a finite number.
     pub(super) fn increment_by(
         &mut self,
         txn: &mut Txn<'_>,

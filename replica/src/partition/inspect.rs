@@ -83,7 +83,7 @@ fn found(counts: Counts, value: bool, deadline_ms: Option<u64>, cells: Vec<(Cell
     Found { kind, kinds_present, counts, deadline_ms, cells, ..Found::default() }
 }
 
-/// What these cells of a key show, without what has expired.
+/// Builds a read's answer from these cells of a key, without their expired entries.
 fn found_in(mut cells: Vec<(CellId, CellState)>, now_ms: u64) -> Found {
     let of = |cells: &[(CellId, CellState)], kind| cells.iter().position(|(id, _)| id.kind == kind);
     let ttls = of(&cells, CellKind::Deadline).map(|at| Ttls::of(&cells[at].1.live));
