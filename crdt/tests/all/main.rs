@@ -8,4 +8,5 @@ mod laws;
 mod rules;
 mod sequences;
 mod stored;
+mod string_rules;
 mod tutorial;

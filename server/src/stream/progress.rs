@@ -151,14 +151,23 @@ impl Marks {
     }
 
     /// The note after all unread entries up to an id were delivered, which had these dots.
-    pub(crate) fn advanced(mut self, to: EntryId, delivered: &Context, keys: &Keys<'_, '_>) -> ByteString {
+    pub(crate) fn advanced(self, to: EntryId, delivered: &Context, keys: &Keys<'_, '_>) -> ByteString {
         let mut mark = Mark::now(to, keys);
         // A read repair brings entries before the clock has them.
         if let Some((_, seen)) = &mut mark.seen {
             seen.union(delivered);
         }
-        self.marks.retain(|mark| mark.last > to);
-        self.marks.push(mark);
-        note(self.last.max(to), &self.marks)
+        self.note_with(mark)
+    }
+
+    /// The note in which a new mark replaces those that reach no further.
+    fn note_with(mut self, new: Mark) -> ByteString {
+        let last = self.last.max(new.last);
+        self.marks.retain(|mark| mark.last > new.last);
+        self.marks.push(new);
+        note(last, &self.marks)
     }
 }
+
+#[cfg(test)]
+mod laws;

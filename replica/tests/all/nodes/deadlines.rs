@@ -78,6 +78,23 @@ fn keys_that_end_together_are_removed_a_few_at_a_time() {
     assert!(left.windows(2).all(|two| two[0] - two[1] < 40), "{left:?}");
 }
 
+#[test]
+fn a_sweep_spares_a_key_that_the_same_event_has_written_anew() {
+    let mut one = Nodes::new(1, Settings::default());
+    for n in 0..40 {
+        write(&mut one, 0, &format!("k{n}"), Write::Set(b"old".to_vec()));
+        write(&mut one, 0, &format!("k{n}"), deadline(START_MS + 3_000 + n));
+    }
+    one.sleep(4_000);
+    while one.contents(0).cells.len() == 80 {
+        one.pass_time(1);
+    }
+    assert!(!one.contents(0).cells.is_empty(), "the next sweep has keys left");
+    one.sleep(1);
+    write(&mut one, 0, "k39", Write::Set(b"new".to_vec()));
+    assert_eq!(value(&mut one, 0, "k39"), Some("new".to_owned()));
+}
+
 /// The story: writes took the clock that orders them for the time. That one follows the clocks of other nodes, and one
 /// of which is fast ended keys before their time, where they were written next.
 #[test]
