@@ -133,6 +133,18 @@ fn nobody_removes_what_has_ended_while_an_owner_is_away_who_may_know_of_more_tim
 }
 
 #[test]
+fn after_the_grace_period_only_a_majority_removes_expired_keys() {
+    for (owners, expiry_grace_ms, is_removed) in [(3, 1_000, true), (3, 0, false), (2, 1_000, false)] {
+        let mut nodes = Nodes::new(owners, Settings { expiry_grace_ms, ..Settings::default() });
+        write(&mut nodes, 0, "k", Write::Set(b"v".to_vec()));
+        write(&mut nodes, 0, "k", deadline(START_MS + 3_000));
+        nodes.up(&(0..owners as usize - 1).collect::<Vec<_>>());
+        nodes.pass_time(100);
+        assert_eq!(nodes.contents(0).cells.is_empty(), is_removed, "{owners} owners, {expiry_grace_ms} ms");
+    }
+}
+
+#[test]
 fn whoever_lets_a_key_stay_wins_over_a_deadline_set_at_once() {
     let mut nodes = nodes();
     write(&mut nodes, 0, "k", Write::Set(b"v".to_vec()));

@@ -43,9 +43,19 @@ pub(super) const RULES: &[Mutant] = &[
     Mutant {
         name: "a minority removes expired keys",
         file: "replica/src/core/endings.rs",
-        guard: "(grace_ms > 0 && has_majority)",
-        instead: "(grace_ms > 0 || has_majority)",
+        guard: "if self.amnesia",
+        instead: "if view.alive.len() == 1 && replicas.serving.len() > 1 {
+                return Some((now_ms.saturating_sub(self.settings.expiry_grace_ms), Sweep::AfterGrace));
+            }
+            if self.amnesia",
         world: GUARANTEES,
+    },
+    Mutant {
+        name: "half of the owners removes expired keys",
+        file: "replica/src/core/endings.rs",
+        guard: "(grace_ms > 0 && has_majority)",
+        instead: "(grace_ms > 0)",
+        world: super::NODES,
     },
     Mutant {
         name: "expired keys are counted",
