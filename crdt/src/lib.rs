@@ -47,68 +47,48 @@
 #[doc = include_str!("../README.md")]
 struct Readme;
 
-mod boxed;
 mod bytes;
-mod counter;
-mod decimal;
-mod document;
-mod edit;
-mod entry;
+mod cell;
 mod error;
-mod expiry;
-mod few;
-mod flag;
-mod hll;
-mod lattice;
+mod kernel;
 #[cfg(feature = "laws")]
 pub mod laws;
-mod log;
-mod map;
-pub mod reading;
-mod register;
-mod replica;
-mod rope;
-pub mod rules;
-mod seq;
+mod sequence;
 #[cfg(feature = "serde")]
 mod serde_form;
-mod session;
-mod set;
-mod state;
-mod store;
+mod small_map;
 mod stored;
-mod stored_lattice;
-mod tally;
 #[cfg(feature = "token")]
 mod token;
-mod zset;
+mod types;
 
-pub use boxed::Boxed;
 pub use bytes::{
     ItemBytes, KeyBytes, LatticeBytes, MAX_DEPTH, PayloadBytes, Place, StoreBytes, StoreReader, StoreWriter, Visit,
     Wanted,
 };
 pub use causal;
 pub use causal::Hlc;
-pub use counter::{Contribution, Counter, Num};
-pub use decimal::{Decimal, NotADecimal};
-pub use document::{Document, Scalar};
-pub use edit::Edit;
-pub use entry::{Content, Entry};
+pub use cell::decimal::{Decimal, NotADecimal};
+pub use cell::entry::{Content, Entry};
+pub use cell::rules::{self, reading};
+pub use cell::tally::{Mark, Seen, Tallies, Tally};
 pub use error::{Error, Shortage};
-pub use expiry::{Deadline, Expiring};
-pub use flag::{DwFlag, EwFlag};
-pub use hll::Hll;
-pub use lattice::{BoundedCounter, Entries, GCounter, GSet, Lattice, Owner, PnCounter};
-pub use log::{Cursor, Log};
-pub use map::AwMap;
-pub use register::{Held, LwwRegister, MaxRegister, MinRegister, MvRegister, Stamped};
-pub use replica::Replica;
-pub use seq::{Seq, Text};
-pub use set::{AwSet, LwwSet, RwSet};
-pub use state::{Delta, Digest, State};
-pub use store::{DotMap, DotSet, DotStore, Payload};
+pub use kernel::edit::Edit;
+pub use kernel::replica::Replica;
+pub use kernel::state::{Delta, Digest, State};
+pub use kernel::store::{DotMap, DotSet, DotStore, Payload};
+pub use sequence::seq::{Seq, Text};
+pub use stored::lattice::StoredLattice;
 pub use stored::{Batch, Records, Stored};
-pub use stored_lattice::StoredLattice;
-pub use tally::{Mark, Seen, Tallies, Tally};
-pub use zset::ZSet;
+pub use types::boxed::Boxed;
+pub use types::counter::{Contribution, Counter, Num};
+pub use types::document::{Document, Scalar};
+pub use types::expiry::{Deadline, Expiring};
+pub use types::flag::{DwFlag, EwFlag};
+pub use types::hll::Hll;
+pub use types::lattice::{BoundedCounter, Entries, GCounter, GSet, Lattice, Owner, PnCounter};
+pub use types::log::{Cursor, Log};
+pub use types::map::AwMap;
+pub use types::register::{Held, LwwRegister, MaxRegister, MinRegister, MvRegister, Stamped};
+pub use types::set::{AwSet, LwwSet, RwSet};
+pub use types::zset::ZSet;

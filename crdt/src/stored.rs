@@ -17,6 +17,8 @@
 //! what was not, that is loaded, and it runs again, until there is nothing new. What it changes in trees is tried out
 //! in the same way, on a copy of what is loaded of them. Nothing is written before.
 
+pub(crate) mod lattice;
+
 use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::fmt;

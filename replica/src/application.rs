@@ -4,7 +4,7 @@
 //! It says which cells of which keys a command reads and writes, and how what was found is to be read; placement,
 //! quorums, stand-ins, handoff, anti-entropy and repair are given. A [`Service`] keeps track of the commands under way;
 //! whoever has a
-//! [`Core`](crate::Core) - a server, or the [world](crate::world) of a test - carries the requests to it and the answers back.
+//! [`Core`](crate::Core) - a server, or the [world](crate::sim) of a test - carries the requests to it and the answers back.
 
 use std::collections::BTreeMap;
 
@@ -220,8 +220,8 @@ mod tests {
 
     use super::{Application, Ask, Next, Service, Step};
     use crate::id::PartitionId;
+    use crate::model::place::CellKind;
     use crate::operation::{Answer, Operation};
-    use crate::place::CellKind;
     use crate::quorum::Quorum;
     use crate::record::KeyHash;
 

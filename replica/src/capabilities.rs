@@ -9,8 +9,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::cluster::Gossip;
 use crate::message::{Compared, Cursor, KeyState, Message, Ticket};
+use crate::model::place::Place;
 use crate::operation::{Operation, Read, Request, Write};
-use crate::place::Place;
 
 /// The longest cell name that a node without [`Capabilities::LONG_NAMES`] is sent: with a key of 16 KiB it fits the
 /// 64 KiB that such a node's store takes as the key of a record.

@@ -13,7 +13,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use crate::decisions::{Decisions, Undecided};
+use crate::cluster_metadata::{Decisions, Undecided};
 use crate::detector::{Detector, Health, Opinion, Swim, Word};
 use crate::digest::hash_of;
 use crate::id::{Actor, ClusterId, Incarnation, NodeId, PartitionId};

@@ -1,11 +1,11 @@
 //! The replica core: one share of a node's partitions, driven by events.
 
+mod active_expiry;
+mod anti_entropy;
 mod coordinate;
-mod endings;
-mod entropy;
-mod formers;
+mod in_flight;
 mod interface;
-mod on_the_way;
+mod previous_owners;
 mod replicate;
 mod streams;
 mod verify;
@@ -15,26 +15,28 @@ use std::sync::Arc;
 
 use causal::{FarFuture, Hlc, HybridClock};
 
-use crate::id::{Actor, Context, NodeId, PARTITIONS, PartitionId};
+use crate::context::Context;
+use crate::core::active_expiry::Endings;
+use crate::core::coordinate::{Bringing, Hedges, InPlace, Parked, Pending, Share};
+use crate::core::in_flight::OnTheWay;
+use crate::core::previous_owners::Formers;
+use crate::core::streams::Streams;
+use crate::core::verify::Scrubbing;
+use crate::id::{Actor, NodeId, PARTITIONS, PartitionId};
 use crate::layout::View;
 use crate::message::{Horizon, Message, Ticket};
 use crate::operation::{Answer, Failure, OwnerReport};
+use crate::partition::procedure::{NoProcedures, Procedures};
 use crate::partition::{Budget, Gone, Joined, Moment, Partition, Picture, Roster};
-use crate::procedure::{NoProcedures, Procedures};
 use crate::quorum::{Medium, Part};
 use crate::record;
 use crate::store::{Batch, BatchSeq, Edits, Store, StoreError, Txn};
-use coordinate::{Bringing, Hedges, InPlace, Parked, Pending, Share};
+
 pub use coordinate::{HedgeCount, Scales, Weight};
-use endings::Endings;
-use formers::Formers;
 pub use interface::{
     Action, Contents, Durability, Event, LAST_WORDS_MS, MergeReport, Now, Repeats, RequestId, Settings, Standing,
     TICK_MS,
 };
-use on_the_way::OnTheWay;
-use streams::Streams;
-use verify::Scrubbing;
 
 /// A partition is compared with its other replicas once in so many ticks.
 const TICKS_PER_ROUND: u64 = 10;

@@ -3,7 +3,7 @@
 use crdt::Content;
 
 use crate::id::Cell;
-use crate::place::CellId;
+use crate::model::place::CellId;
 
 const OFFSET: u64 = 0xcbf2_9ce4_8422_2325;
 const PRIME: u64 = 0x0000_0100_0000_01b3;

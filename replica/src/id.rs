@@ -6,8 +6,6 @@ use causal::{ActorBytes, DecodeError, Reader};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-pub(crate) use crate::context::Context;
-
 /// How many slots keys hash to (as in Redis Cluster).
 pub const SLOTS: u16 = 16_384;
 /// How many equal partitions the slots are divided into.

@@ -36,46 +36,49 @@
 #![forbid(unsafe_code)]
 
 mod application;
-mod callers;
 mod capabilities;
 mod cluster;
+mod cluster_metadata;
 mod context;
 mod core;
-mod decisions;
+mod coverage;
 mod detector;
 mod digest;
+mod duplicate_id;
 mod hash_tree;
 mod id;
 mod layout;
 mod message;
+mod model;
 mod operation;
 mod pack;
 mod partition;
-mod place;
 mod placement;
-mod position;
-mod procedure;
 mod quorum;
 mod record;
 mod residual;
-mod store;
-mod sweep;
 #[cfg(feature = "world")]
-pub mod world;
+pub mod sim;
+mod store;
+
+#[cfg(feature = "world")]
+#[doc(hidden)]
+pub use sim as world;
 
 pub use application::{Application, Ask, Next, Service, Step};
-pub use callers::{Callers, Objection, REFUSED_MS};
 pub use capabilities::Capabilities;
 pub use cluster::{BEAT_MS, Cluster, ClusterAction, Gossip, SILENCE_MS};
+pub use cluster_metadata::{
+    Decisions, MAX_DECISION_BYTES, MAX_DECISION_NAME_BYTES, MAX_DECISIONS, MAX_DECISIONS_BYTES, Undecided,
+};
 pub use context::{Context, MAX_RUN_EVENTS};
 pub use core::{
     Action, Contents, Core, Durability, Event, HedgeCount, LAST_WORDS_MS, MergeReport, Now, Repeats, RequestId, Scales,
     Settings, Standing, TICK_MS, Weight,
 };
-pub use decisions::{
-    Decisions, MAX_DECISION_BYTES, MAX_DECISION_NAME_BYTES, MAX_DECISIONS, MAX_DECISIONS_BYTES, Undecided,
-};
+pub use coverage::Sweep;
 pub use detector::{Detector, MAX_STRETCH_PERCENT, Opinion, Swim, Word};
+pub use duplicate_id::{Callers, Objection, REFUSED_MS};
 pub use hash_tree::{FANOUT, HashTree, LEAVES};
 pub use id::{Actor, Cell, ClusterId, Dot, Entry, Incarnation, NodeId, PARTITIONS, PartitionId, SLOTS, Seen};
 pub use layout::{
@@ -85,17 +88,16 @@ pub use layout::{
 pub use message::{
     Change, ClockNote, Compared, Comparison, Cursor, KeyState, Message, MissingKeys, StatedCell, StreamedRange, Ticket,
 };
+pub use model::place::{CellId, CellKind, Counts, Place};
+pub use model::position::Position;
 pub use operation::{
     Answer, ByteString, Failure, Found, Observed, Operation, OwnerReport, PeerEntropy, Read, Request, Tells, Write,
     Written,
 };
+pub use partition::procedure::{Mapped, NoProcedures, Procedures};
 pub use partition::{Keys, MergeNote, Noted, Start, VisitCell, WriteNote, introduce_anew};
-pub use place::{CellId, CellKind, Counts, Place};
 pub use placement::{MAX_CAPACITY, MAX_ZONE_BYTES, Move, Owners, Plan, Role, plan};
-pub use position::Position;
-pub use procedure::{Mapped, NoProcedures, Procedures};
 pub use quorum::{Holder, Medium, Part, Quorum, QuorumKind, Receipt};
 pub use record::{CellState, KeyHash, NEVER};
 pub use residual::Residual;
 pub use store::{Batch, BatchSeq, DAMAGED, MemoryStore, Store, StoreError, Visit, merge_scan, prefix_end};
-pub use sweep::Sweep;

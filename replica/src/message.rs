@@ -5,13 +5,14 @@ mod claims;
 use crdt::Content;
 use serde::{Deserialize, Serialize};
 
-use crate::context::MAX_RUN_EVENTS;
-use crate::id::{Actor, Context, Dot, Entry, NodeId, PartitionId, Seen};
+use crate::context::{Context, MAX_RUN_EVENTS};
+use crate::id::{Actor, Dot, Entry, NodeId, PartitionId, Seen};
+use crate::model::place::{CellId, Place};
 use crate::operation::{Answer, ByteString, Operation, OwnerReport, Read, Request, Write, Written};
-use crate::place::{CellId, Place};
 use crate::quorum::Medium;
 use crate::record::CellState;
 use crate::residual::Residual;
+
 pub(crate) use claims::{Horizon, LastEvent};
 
 /// A number by which a node finds what an answer belongs to.

@@ -6,9 +6,10 @@
 use crdt::{Decimal, reading};
 use serde::{Deserialize, Serialize};
 
-use crate::id::{Context, Dot, NodeId, PartitionId, Seen};
+use crate::context::Context;
+use crate::id::{Dot, NodeId, PartitionId, Seen};
+use crate::model::place::{CellId, CellKind, Counts};
 use crate::partition::CELL_BYTES;
-use crate::place::{CellId, CellKind, Counts};
 use crate::quorum::{Part, Quorum, Receipt};
 use crate::record::{CellState, KeyHash};
 use crate::store::{StoreError, prefix_end};

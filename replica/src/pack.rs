@@ -22,8 +22,8 @@ use std::collections::BTreeMap;
 use crdt::{Content, Decimal, Hlc, Mark, Tally};
 use smallvec::SmallVec;
 
-use crate::context::{self, MAX_RUN_EVENTS};
-use crate::id::{Actor, Cell, Context, Dot, Entry, NodeId, Seen};
+use crate::context::{self, Context, MAX_RUN_EVENTS};
+use crate::id::{Actor, Cell, Dot, Entry, NodeId, Seen};
 use crate::record::CellState;
 use crate::residual::Residual;
 use crate::store::StoreError;
@@ -380,7 +380,8 @@ impl<'b> Unpacker<'b> {
 #[cfg(test)]
 mod tests {
     use super::{Names, Packer, Unpacker};
-    use crate::id::{Actor, Cell, Context, Dot, Entry, Incarnation, NodeId, Seen};
+    use crate::context::Context;
+    use crate::id::{Actor, Cell, Dot, Entry, Incarnation, NodeId, Seen};
     use crate::record::CellState;
     use crdt::{Content, Decimal, Hlc, Mark, Tally};
     use quickcheck::quickcheck;
@@ -472,7 +473,7 @@ mod tests {
             Entry { at, content: Content::Value { bytes: b"abc".to_vec(), seen: Vec::new() } },
         );
         let record = crate::record::KeyRecord {
-            digest: crate::digest::of_cell(&crate::place::CellId::value(), &live),
+            digest: crate::digest::of_cell(&crate::model::place::CellId::value(), &live),
             value: CellState { live, residual: crate::Residual::default() },
             ..crate::record::KeyRecord::default()
         };

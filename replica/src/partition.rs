@@ -10,41 +10,43 @@
 //! (Gonçalves, Almeida, Baquero, Fonte: *Concise Server-Wide Causality Management for Eventually Consistent Data
 //! Stores*, 2015; *DottedDB*, 2017 - here with deltas, removals that mint, and streams.)
 
+mod actor_table_recovery;
+mod bounds_cache;
 mod cells;
 mod damaged;
-mod deadlines;
-mod ends;
 mod expiry;
-mod incorporate;
+mod expiry_index;
 mod increment;
 mod inspect;
-mod introduced;
 mod keys;
-mod lately;
+mod lag;
 mod log;
 mod lost;
 mod map;
+mod merge;
 mod meter;
 mod noted;
-mod order;
-mod over;
+pub(crate) mod procedure;
+mod rank_index;
+pub(crate) mod reduced;
+mod retire;
 mod stability;
 mod stream;
 mod sync;
 mod ttl;
-mod unshown;
 mod verify;
 mod write;
+mod write_elision;
 
+pub use actor_table_recovery::introduce_anew;
 pub(crate) use cells::{OpenCell, OpenKey};
-pub(crate) use incorporate::Joined;
-pub use incorporate::MergeNote;
 pub(crate) use inspect::KeyView;
-pub use introduced::introduce_anew;
 pub use keys::{Keys, Start, VisitCell};
+pub(crate) use merge::Joined;
+pub use merge::MergeNote;
 pub(crate) use meter::CELL_BYTES;
 pub use noted::{Noted, WriteNote};
-pub(crate) use order::Budget;
+pub(crate) use rank_index::Budget;
 pub(crate) use sync::Backlog;
 pub(crate) use write::{Moment, Order, Sweep};
 
@@ -53,24 +55,26 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
-use crate::id::{Actor, Context, Dot, Incarnation, NodeId, PartitionId};
+use crate::context::Context;
+use crate::id::{Actor, Dot, Incarnation, NodeId, PartitionId};
 use crate::message::{ClockNote, LastEvent};
-use crate::pack::{Names, key as pack};
-use crate::place::Place;
+use crate::model::place::Place;
+use crate::pack::{Names, key};
+use crate::partition::bounds_cache::Ends;
+use crate::partition::expiry::Verdicts;
+use crate::partition::expiry_index::Census;
+use crate::partition::lag::Lately;
+use crate::partition::log::Log;
+use crate::partition::lost::Lost;
+use crate::partition::rank_index::Orders;
+use crate::partition::stability::Stability;
+use crate::partition::stream::Inbound;
+use crate::partition::verify::Sums;
+use crate::partition::write_elision::Shown;
 use crate::record::{self, DotTable, Meta};
 use crate::store::{BatchSeq, Store, StoreError, Txn};
-use deadlines::Census;
-use ends::Ends;
-use expiry::Verdicts;
-use lately::Lately;
-use log::Log;
-use lost::Lost;
-use order::Orders;
-use stability::Stability;
-use stream::Inbound;
-use unshown::Shown;
+
 pub(crate) use verify::NO_QUESTION;
-use verify::Sums;
 
 /// What another replica has said of itself.
 #[derive(Clone, Debug, Default)]
@@ -265,7 +269,7 @@ impl Partition {
         })?;
         let names = damaged.map_or(Ok(Names::known(actors)), Err)?;
         let meta = txn.get(&record::meta(id))?;
-        let meta = meta.map_or(Ok(Meta::default()), |bytes| pack::unpack_meta(&bytes, &names))?;
+        let meta = meta.map_or(Ok(Meta::default()), |bytes| key::unpack_meta(&bytes, &names))?;
         Ok((names, meta))
     }
 
@@ -462,7 +466,7 @@ impl Partition {
         self.orders.get_mut().settle();
         if std::mem::take(&mut self.dirty) {
             self.meta.residual = self.meta.residual.minus(&self.meta.clock);
-            txn.put(record::meta(self.id), pack::pack_meta(&self.meta, &mut self.names));
+            txn.put(record::meta(self.id), key::pack_meta(&self.meta, &mut self.names));
             for (number, actor) in self.names.take_fresh() {
                 txn.put(record::name(self.id, number), record::encode(&actor));
             }

@@ -16,13 +16,13 @@
 //! a key, stand in one order.
 
 use crdt::Content;
-use serde::Serialize;
 use serde::de::DeserializeOwned;
-use serde::{Deserialize as De, Serialize as Ser};
+use serde::{Deserialize as De, Serialize, Serialize as Ser};
 
+use crate::context::Context;
 use crate::digest::hash_of;
-use crate::id::{Cell, Context, Dot, Entry, PartitionId};
-use crate::place::{CellId, CellKind, Counts};
+use crate::id::{Cell, Dot, Entry, PartitionId};
+use crate::model::place::{CellId, CellKind, Counts};
 use crate::residual::Residual;
 use crate::store::{DAMAGED, StoreError};
 
@@ -339,7 +339,7 @@ pub(crate) fn check_version(bytes: &[u8]) -> Result<&[u8], StoreError> {
 mod tests {
     use super::{DotTable, cell, cell_in, key_in};
     use crate::id::{Actor, Dot, Incarnation, NodeId, PartitionId};
-    use crate::place::CellId;
+    use crate::model::place::CellId;
 
     #[test]
     fn keys_of_records_can_be_read_back() {

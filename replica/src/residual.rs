@@ -6,7 +6,7 @@ use std::sync::LazyLock;
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-use crate::id::Context;
+use crate::context::Context;
 
 static NOTHING: LazyLock<Context> = LazyLock::new(Context::new);
 

@@ -1,6 +1,14 @@
 //! Who is connected: for CLIENT LIST, INFO and KILL; and how much they have in buffers, which has a limit for all of them
 //! together.
 
+pub mod admission;
+pub mod blocked;
+pub mod monitors;
+pub mod notifications;
+pub mod pause;
+pub mod pubsub;
+pub mod tracking;
+
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -9,7 +17,7 @@ use std::time::Instant;
 use tokio::sync::Notify;
 
 use crate::acl::DEFAULT;
-use crate::pubsub::Subscriber;
+use crate::clients::pubsub::Subscriber;
 
 /// What others may know of a connection.
 #[derive(Debug)]
@@ -363,7 +371,7 @@ impl Clients {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::pubsub::{PubSub, Topic};
+    use crate::clients::pubsub::{PubSub, Topic};
 
     /// Whoever has nothing in buffers cannot help it, and must not pay for one that is spared.
     #[test]

@@ -3,82 +3,42 @@
 //! A command turns arguments into requests for the replicas and their answers into a reply. It decides nothing
 //! about merging: that is the cells' business.
 
-mod access;
-mod acl;
-mod across;
-mod arguments;
-mod bits;
-mod blocking;
-mod buckets;
-mod categories;
-mod causal;
-mod cluster;
-mod connection;
-mod copies;
-mod entropy;
+pub(crate) mod admin;
+pub(crate) mod authorize;
+pub(crate) mod data;
+pub(crate) mod dot;
 mod events;
-mod expiry;
-mod explain;
-mod export;
-mod faults;
-mod geo;
-mod hashes;
-mod hyperloglog;
-mod keys;
-mod layout;
-mod lists;
-mod modes;
-mod monitor;
-mod permits;
-mod pubsub;
-mod refusal;
-mod requests;
-mod scan;
-mod scripting;
-mod server;
-mod sets;
-mod sorted;
-mod sorting;
-mod status;
-mod streams;
-mod strings;
-mod subcommands;
-mod sweeps;
-mod tracking;
+pub mod map_reduce;
+pub mod procedures;
+pub(crate) mod requests;
+pub(crate) mod scripting;
+pub(crate) mod spec;
 mod transactions;
-mod values;
-mod wait;
-mod with;
 
 use std::collections::HashMap;
 use std::sync::{Arc, OnceLock};
 
 use replica::{Failure, Keys};
 
-pub(crate) use acl::reload as reload_acl;
-pub use arguments::Arguments;
-pub(crate) use categories::{categories, categories_of_sub};
-pub(crate) use entropy::BEHIND_EVENTS;
-pub(crate) use events::{around_call, around_write};
-pub(crate) use export::{kind_named, page_of_all_keys};
-pub(crate) use hyperloglog::is_redis_sketch;
-pub use modes::Mode;
-pub(crate) use permits::check_words;
-use refusal::{Done, Refused, first_refusal, refusal};
-use requests::{call, check_cells, check_length, everywhere, names, read, read_kind, request, shown, write};
-pub(crate) use requests::{check_cells_of, check_member, check_name, check_value};
-pub(crate) use scripting::{Reach, Script, carry_out_script, source_bytes};
-use subcommands::begin_sub;
-pub(crate) use subcommands::subcommands;
-pub use tracking::Choice as Tracking;
-
+use crate::clients::pause::Paused;
+use crate::command::admin::{acl, cluster, connection, monitor, pubsub, server, tracking, wait};
+use crate::command::data::{
+    bits, copies, expiry, geo, hashes, hyperloglog, keys, lists, sets, sorted, sorting, streams, strings,
+};
+use crate::command::dot::{anti_entropy, buckets, causal, coverage, export, faults, layout, modes, status, with};
+use crate::command::requests::{call, check_length};
+use crate::command::spec::{access, subcommands};
 use crate::config::MAX_NAME_BYTES;
-use crate::gather::Step;
-use crate::latency::{Family, is_same};
 use crate::node::Node;
-use crate::pause::Paused;
+use crate::request::error::Done;
+use crate::request::session::Session;
 use crate::resp::Reply;
-use crate::session::Session;
+use crate::runtime::gather::Step;
+use crate::telemetry::latency::{Family, is_same};
+
+pub use crate::request::arguments::Arguments;
+pub use admin::tracking::Choice as Tracking;
+pub use dot::modes::Mode;
 
 /// A command carried out where its connection is: it asks the replicas, once or several times.
 type RunHere = fn(&Arguments<'_>, &mut Session, &Arc<Node>) -> Step;
@@ -295,13 +255,13 @@ pub(crate) fn all() -> impl Iterator<Item = &'static Command> {
         causal::COMMANDS,
         export::COMMANDS,
         with::COMMANDS,
-        entropy::COMMANDS,
+        anti_entropy::COMMANDS,
         faults::COMMANDS,
         layout::COMMANDS,
         transactions::COMMANDS,
         scripting::COMMANDS,
         scripting::functions::COMMANDS,
-        sweeps::COMMANDS,
+        coverage::COMMANDS,
         status::COMMANDS,
         buckets::COMMANDS,
         wait::COMMANDS,
@@ -480,7 +440,7 @@ fn check(arguments: &Arguments<'_>, session: &Session, node: &Node) -> Result<&'
         return Err(Reply::error("ERR Replica can't interact with the keyspace"));
     }
     if !session.user.may_do_all() {
-        permits::check(command, arguments, session, node)?;
+        authorize::check(command, arguments, session, node)?;
     }
     if session.only_subscribes() && !command.has("pubsub-mode") {
         return Err(Reply::error(format!(
@@ -534,7 +494,7 @@ pub(crate) fn carry_out(
     };
     let is_bound = arguments.asker().is_some_and(|asker| !asker.may_do_all());
     let permitted = |command: &'static Command| match is_bound {
-        true => permits::check(command, arguments, &session(), node).map(|_| command),
+        true => authorize::check(command, arguments, &session(), node).map(|_| command),
         false => Ok(command),
     };
     let command = match known(arguments).and_then(permitted) {
@@ -623,7 +583,7 @@ fn take_steps(mut step: Step, keys: &mut Keys<'_, '_>, node: &Arc<Node>) -> Resu
         };
         let mut answers = Vec::with_capacity(requests.len());
         for request in requests {
-            answers.push(crate::procedures::answer(&request, keys, node)?);
+            answers.push(crate::command::procedures::answer(&request, keys, node)?);
         }
         step = finish(answers, node);
     }

@@ -1,5 +1,7 @@
 //! What an operator chooses: flags at the start, and `CONFIG GET`/`SET` while the node runs.
 
+pub mod sources;
+
 use std::ffi::OsStr;
 use std::fmt::{Display, Formatter};
 use std::net::{SocketAddr, ToSocketAddrs as _};
@@ -10,14 +12,14 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use clap::builder::{NonEmptyStringValueParser, StringValueParser, TypedValueParser};
 use clap::{Args, ValueEnum};
 
-use crate::configuration::InForce;
-use crate::disk::Durability;
-use crate::engine::EngineKind;
-use crate::logs::{self, LogFormat};
-use crate::notifications::Flags;
-use crate::place::Place;
-use crate::recovery::WhenDamaged;
-use crate::tls::TlsOptions;
+use crate::clients::notifications::Flags;
+use crate::config::sources::InForce;
+use crate::net::address::Place;
+use crate::net::tls::TlsOptions;
+use crate::os::logging::{self, LogFormat};
+use crate::serve::recovery::WhenDamaged;
+use crate::storage::disk::Durability;
+use crate::storage::engine::EngineKind;
 
 /// The longest key, channel, consumer group or consumer. Members and fields may be as long as values.
 pub const MAX_NAME_BYTES: u64 = 16 * 1024;
@@ -62,7 +64,7 @@ pub enum Placement {
 /// # Errors
 /// What is wrong with it.
 pub(crate) fn resolved(place: &str) -> Result<SocketAddr, String> {
-    let place = &*crate::place::with_host(place);
+    let place = &*crate::net::address::with_host(place);
     let no_address = match place.parse() {
         Ok(address) => return Ok(address),
         Err(why) if Place::with_port(place).is_err() => {
@@ -80,7 +82,7 @@ pub(crate) fn resolved(place: &str) -> Result<SocketAddr, String> {
 /// # Errors
 /// It has a control character.
 pub(crate) fn check_label(name: &str) -> Result<String, String> {
-    match name.chars().find(|character| logs::is_control(*character)) {
+    match name.chars().find(|character| logging::is_control(*character)) {
         Some(found) => {
             Err(format!("a name must not contain control characters, and this has U+{:04X}", u32::from(found)))
         }
@@ -104,7 +106,7 @@ impl TypedValueParser for Label {
         let name = StringValueParser::new().parse_ref(command, flag, value)?;
         check_label(&name).map_err(|why| {
             let flag = flag.and_then(clap::Arg::get_long).unwrap_or_default();
-            let message = format!("invalid value '{}' for '--{flag}': {why}\n", logs::one_line(&name));
+            let message = format!("invalid value '{}' for '--{flag}': {why}\n", logging::one_line(&name));
             clap::Error::raw(clap::error::ErrorKind::ValueValidation, message)
         })
     }
@@ -112,7 +114,7 @@ impl TypedValueParser for Label {
 
 /// The flags of `dotted serve`. Each is a setting of the configuration file and of the environment as well, by its own
 /// name: see
-/// [`configuration`](crate::configuration).
+/// [`configuration`](crate::config::sources).
 #[derive(Args, Clone, Debug)]
 pub struct ServeOptions {
     /// A file of settings (TOML) with the names of these flags.
@@ -266,7 +268,7 @@ pub struct ServeOptions {
     #[arg(long, default_value_t = 5_000, value_name = "MS", value_parser = clap::value_parser!(u64).range(0..=600_000))]
     pub drain_ms: u64,
     /// How much is logged: error, warn, info, debug, trace, or a filter as of RUST_LOG [default: RUST_LOG, or info].
-    #[arg(long, value_name = "LEVEL", value_parser = logs::check_level)]
+    #[arg(long, value_name = "LEVEL", value_parser = logging::check_level)]
     pub log_level: Option<String>,
     /// How an event is logged: as a line for people, or as one of JSON.
     #[arg(long, value_enum, default_value_t = LogFormat::Text)]

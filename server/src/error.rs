@@ -1,11 +1,10 @@
 //! Why a node cannot start or go on.
 
-use std::fmt;
-use std::io;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
+use std::{fmt, io};
 
-use crate::engine::EngineError;
+use crate::storage::engine::EngineError;
 
 /// What went wrong, with what, and what to do.
 #[derive(Debug)]

@@ -4,14 +4,15 @@
 //! Every request becomes commands, which are carried out as a Redis client's are: what they mean is said in one place.
 
 mod commands;
+mod concurrency_limit;
 mod guard;
 mod headers;
 mod json;
 mod keys;
+pub mod metrics;
 mod operations;
 mod page;
 mod problem;
-mod turns;
 mod types;
 
 use std::io::Write as _;
@@ -34,13 +35,14 @@ use tokio::time::timeout;
 use tokio_io_timeout::TimeoutStream;
 
 use crate::config::MAX_VALUE_BYTES;
-use crate::drain::{Drain, Stage};
 use crate::error::Error;
-use crate::node::{Node, wait_for_contact, wait_for_decisions};
-use crate::open_files;
-use crate::tls::{Duplex, HANDSHAKE_TIME};
-use commands::Commands;
-use turns::Turns;
+use crate::http::commands::Commands;
+use crate::http::concurrency_limit::Turns;
+use crate::net::tls::{Duplex, HANDSHAKE_TIME};
+use crate::node::Node;
+use crate::node::drain::{Drain, Stage};
+use crate::os::file_limit;
+use crate::serve::network::{wait_for_contact, wait_for_decisions};
 
 /// How many connections there are at once; further ones wait to be accepted.
 const CONNECTIONS: usize = 1_024;
@@ -89,7 +91,7 @@ fn router(app: App) -> Router {
         .fallback(problem::nothing_here)
         .method_not_allowed_fallback(problem::other_method)
         .layer(DefaultBodyLimit::max(MAX_VALUE_BYTES as usize))
-        .layer(axum::middleware::from_fn_with_state(app.clone(), turns::wait))
+        .layer(axum::middleware::from_fn_with_state(app.clone(), concurrency_limit::wait))
         .layer(guard)
         .with_state(app)
 }
@@ -125,7 +127,7 @@ pub(crate) fn start(node: &Arc<Node>, doors: Vec<Door<std::net::TcpListener>>) -
                 turns.begin();
                 std::future::pending::<()>().await;
             };
-            let room = Arc::new(Semaphore::new(open_files::for_others(CONNECTIONS)));
+            let room = Arc::new(Semaphore::new(file_limit::for_others(CONNECTIONS)));
             let serves =
                 doors.into_iter().map(|door| serve(door, router.clone(), Arc::clone(&room), Arc::clone(&node)));
             let door = Drain::door(&node);
@@ -154,7 +156,7 @@ async fn serve(Door { listener, by_tls }: Door<TcpListener>, router: Router, roo
             }
             Ok((stream, from)) => {
                 let (router, node) = (router.clone(), Arc::clone(&node));
-                let are_many = room.available_permits() < open_files::for_others(CONNECTIONS) / 2;
+                let are_many = room.available_permits() < file_limit::for_others(CONNECTIONS) / 2;
                 let head_time = if are_many { HEAD_TIME_IF_MANY } else { HEAD_TIME };
                 let tls = by_tls.then(|| node.certificates.for_clients()).flatten();
                 tokio::task::spawn_local(async move {

@@ -9,13 +9,13 @@ use std::sync::Arc;
 
 use clap::{Command, CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
 use server::config::ServeOptions;
-use server::configuration::{self, File};
-use server::demo::{self, DemoOptions};
+use server::config::sources::{self, File};
 use server::error::Error;
-use server::logs::{self, LogFormat};
 use server::node::Node;
-use server::signals::{Hangups, Signals};
-use server::supervisor;
+use server::os::logging::{self, LogFormat};
+use server::os::signals::{Hangups, Signals};
+use server::os::systemd;
+use server::tools::demo::{self, DemoOptions};
 use server::tools::{
     self, BackupOptions, BenchOptions, DoctorOptions, ImportOptions, JoinOptions, LayoutOptions, LeaveOptions,
     ReplaceOptions, RestoreOptions, ScrubOptions, StatusOptions,
@@ -114,7 +114,7 @@ enum Task {
 fn main() -> ExitCode {
     let say = std::panic::take_hook();
     std::panic::set_hook(Box::new(move |why| {
-        if !server::engine::bears_panic() {
+        if !server::storage::engine::bears_panic() {
             say(why);
             // No thread can do without another.
             std::process::abort();
@@ -128,7 +128,7 @@ fn main() -> ExitCode {
                 text = format!("{text}: {why}");
                 cause = why.source();
             }
-            logs::say_last(&text);
+            logging::say_last(&text);
             ExitCode::FAILURE
         }
     }
@@ -136,10 +136,10 @@ fn main() -> ExitCode {
 
 /// The task, with what flags, environment and file say of it.
 fn parse() -> Result<Task, Error> {
-    let command = Arguments::command().mut_subcommand("serve", configuration::with_environment);
+    let command = Arguments::command().mut_subcommand("serve", sources::with_environment);
     let serve = |command: &Command| command.find_subcommand("serve").cloned().unwrap_or_default();
     if std::env::args().nth(1).is_some_and(|task| task == "serve") {
-        configuration::check_environment(&serve(&command))?;
+        sources::check_environment(&serve(&command))?;
     }
     // What belongs to what the file says may seem to be missing.
     let lenient = command.clone().ignore_errors(true).try_get_matches();
@@ -159,7 +159,7 @@ fn parse() -> Result<Task, Error> {
     let matches = command.get_matches_from(begin.into_iter().chain(flags).chain(given));
     let mut task = Arguments::from_arg_matches(&matches).unwrap_or_else(|why| why.exit()).task;
     if let (Task::Serve(options), Some((_, matches))) = (&mut task, matches.subcommand()) {
-        options.in_force = configuration::in_force(&serve, matches, said, &file);
+        options.in_force = sources::in_force(&serve, matches, said, &file);
     }
     Ok(task)
 }
@@ -169,11 +169,11 @@ fn run(task: Task) -> Result<(), Error> {
         Task::Serve(options) => (options.log_level.as_deref(), options.log_format),
         _ => (None, LogFormat::Text),
     };
-    logs::start(level, format);
+    logging::start(level, format);
     match task {
         Task::Serve(options) if options.print_config => {
             // Nobody may be reading.
-            let _ = std::io::stdout().write_all(configuration::show(&options.in_force).as_bytes());
+            let _ = std::io::stdout().write_all(sources::show(&options.in_force).as_bytes());
             Ok(())
         }
         Task::Serve(options) => serve(*options),
@@ -212,7 +212,7 @@ fn serve(options: ServeOptions) -> Result<(), Error> {
         "node {name} takes clients at {}",
         running.client_address
     );
-    supervisor::ready();
+    systemd::ready();
     if stops_with_parent {
         let node = Arc::clone(node);
         std::thread::spawn(move || {

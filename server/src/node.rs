@@ -1,9 +1,8 @@
 //! A node: what its threads share.
 
-mod application;
-mod holdings;
-mod network;
-mod start;
+pub(crate) mod budget;
+pub mod drain;
+pub(crate) mod holdings;
 
 use std::fs::File;
 use std::net::{IpAddr, SocketAddr};
@@ -20,40 +19,38 @@ use tokio::sync::mpsc::UnboundedSender;
 use tokio::sync::oneshot;
 
 use crate::acl::Acl;
-use crate::buckets::Buckets;
 use crate::clients::Clients;
+use crate::clients::blocked::WaitingClients;
+use crate::clients::monitors::Monitors;
+use crate::clients::notifications::Notifications;
+use crate::clients::pause::Pause;
+use crate::clients::pubsub::{PubSub, Topic};
+use crate::clients::tracking::Tracking;
 use crate::config::{Config, ServeOptions};
-use crate::cursors::Cursors;
-use crate::disk::{self, Disk};
-use crate::drain::{self, Drain};
-use crate::engine::EngineError;
-use crate::functions::Functions;
-use crate::identity::{self, DECISIONS, IDENTITY, Identity, MEMBERS};
-use crate::latency::Latencies;
-use crate::merges;
-use crate::monitors::Monitors;
-use crate::nameplate::{Nameplate, Plate};
-use crate::notifications::Notifications;
-use crate::pause::Pause;
+use crate::keyspace::buckets::Buckets;
+use crate::keyspace::cursors::Cursors;
+use crate::keyspace::functions::Functions;
+use crate::keyspace::merge_report;
+use crate::keyspace::scripts::Scripts;
+use crate::keyspace::slots::Slots;
+use crate::keyspace::stream::LastGiven;
+use crate::keyspace::stream::progress::Searches;
+use crate::keyspace::token::Seals;
+use crate::net::tls::Certificates;
+use crate::node::drain::Drain;
+use crate::node::holdings::Holdings;
+use crate::os::signals::Signals;
+use crate::os::systemd;
 use crate::peer::{PeerFrame, Peers};
-use crate::pubsub::{PubSub, Topic};
-use crate::scripts::Scripts;
-use crate::scrubs::Scrubs;
-use crate::signals::Signals;
-use crate::slots::Slots;
-use crate::slow_log::SlowLog;
-use crate::stats::Stats;
-use crate::stream::LastGiven;
-use crate::stream::progress::Searches;
-use crate::supervisor;
-use crate::tls::Certificates;
-use crate::token::Seals;
-use crate::tracking::Tracking;
-use crate::waiting::WaitingClients;
-use crate::worker::ToWorker;
-use holdings::Holdings;
-
-pub(crate) use network::{wait_for_contact, wait_for_decisions};
+use crate::runtime::worker::ToWorker;
+use crate::storage::disk::{self, Disk};
+use crate::storage::engine::EngineError;
+use crate::storage::identity::{self, DECISIONS, IDENTITY, Identity, MEMBERS};
+use crate::storage::node_file::{Nameplate, Plate};
+use crate::storage::scrub::Scrubs;
+use crate::telemetry::latency::Latencies;
+use crate::telemetry::slow_log::SlowLog;
+use crate::telemetry::stats::Stats;
 
 /// Milliseconds since 1970, as this machine believes.
 #[must_use]
@@ -100,7 +97,7 @@ pub struct Node {
     /// In which slots keys are.
     pub slots: Slots,
     /// Does it join a cluster that it has never been a member of?
-    joins_afresh: bool,
+    pub(crate) joins_afresh: bool,
     /// Where the keys are that it brings there, if it brings some: all in one slot?
     pub(crate) brings_in_one_slot: Option<bool>,
     /// What it holds of late.
@@ -145,17 +142,17 @@ pub struct Node {
     pub stats: Stats,
     /// Merges here that changed something.
     pub merges: AtomicU64,
-    incarnation: AtomicU32,
-    cluster: Mutex<Cluster>,
-    view: RwLock<Arc<View>>,
+    pub(crate) incarnation: AtomicU32,
+    pub(crate) cluster: Mutex<Cluster>,
+    pub(crate) view: RwLock<Arc<View>>,
     /// Are there partitions of which no owner answers?
-    has_orphans: AtomicBool,
-    inboxes: Vec<UnboundedSender<ToWorker>>,
+    pub(crate) has_orphans: AtomicBool,
+    pub(crate) inboxes: Vec<UnboundedSender<ToWorker>>,
     /// Per worker, whether too much waits for its disk.
-    busy: Vec<AtomicBool>,
+    pub(crate) busy: Vec<AtomicBool>,
     pub(crate) scrubs: Scrubs,
-    nameplate: Option<Nameplate>,
-    _lock: Option<File>,
+    pub(crate) nameplate: Option<Nameplate>,
+    pub(crate) _lock: Option<File>,
 }
 
 /// A started node: it runs until the process ends.
@@ -376,9 +373,9 @@ impl Node {
         self.merges.fetch_add(1, Ordering::Relaxed);
         self.notifications.tell_merge(report, self);
         if !self.pubsub.is_idle() {
-            let payload = merges::describe(report, &self.view());
-            self.pubsub.publish(Topic::Channel, merges::CHANNEL, payload.as_bytes());
-            let channel = [merges::CHANNEL, b":", &report.note.key].concat();
+            let payload = merge_report::describe(report, &self.view());
+            self.pubsub.publish(Topic::Channel, merge_report::CHANNEL, payload.as_bytes());
+            let channel = [merge_report::CHANNEL, b":", &report.note.key].concat();
             self.pubsub.publish(Topic::Channel, &channel, payload.as_bytes());
         }
     }
@@ -391,7 +388,7 @@ impl Node {
                 () = signals.next() => {}
                 () = self.stop.notified() => {}
             }
-            supervisor::stopping(self.options.drain_ms);
+            systemd::stopping(self.options.drain_ms);
             tokio::select! {
                 () = drain::run(self) => {}
                 () = signals.next() => {}

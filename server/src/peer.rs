@@ -1,16 +1,15 @@
 //! Links between nodes: each node dials every other and sends on those connections; what it hears comes in on the ones
 //! the others dialled.
 
-mod afterwards;
+mod after_send;
 mod counters;
-mod credit;
-mod dial;
-mod frame;
-mod greeting;
-mod lane;
-mod listen;
-mod sequence;
-mod transit;
+pub(crate) mod credit;
+pub mod fault;
+pub(crate) mod frame;
+pub(crate) mod handshake;
+pub(crate) mod lane;
+pub(crate) mod sequence;
+pub(crate) mod transit;
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
@@ -27,45 +26,44 @@ use tokio::sync::Semaphore;
 use tokio::sync::mpsc::UnboundedSender;
 use tokio::time::{Instant, sleep};
 
-use crate::fault::Faults;
 use crate::node::Node;
-use crate::open_files;
-use afterwards::Afterwards;
+use crate::os::file_limit;
+use crate::peer::after_send::Afterwards;
+use crate::peer::fault::Faults;
+use crate::peer::frame::{FRAME_BYTES, encode};
+use crate::peer::lane::LaneSender;
+use crate::runtime::listen;
+
 pub use counters::Counters;
 pub use credit::Owed;
-pub(crate) use dial::{find, keep_links, look_for_successor};
 pub use frame::PeerFrame;
-use frame::{FRAME_BYTES, encode};
-pub use greeting::{Hello, Reply, Versions, Welcome};
+pub use handshake::{Hello, Reply, Versions, Welcome};
 pub use lane::Lane;
-use lane::LaneSender;
-pub(crate) use listen::accept;
 pub use replica::Capabilities;
-pub(crate) use transit::HeldUp;
 
 /// What is passed on to another node and is no longer than this arrives in order; beyond it, what was sent later may
 /// overtake it, or it what was sent before.
 pub const IN_ORDER_BYTES: usize = lane::BULK_BYTES / 2;
 
-const GREETING_TIME: Duration = Duration::from_secs(2);
-const REDIAL_TIME: Duration = Duration::from_millis(200);
+pub(crate) const GREETING_TIME: Duration = Duration::from_secs(2);
+pub(crate) const REDIAL_TIME: Duration = Duration::from_millis(200);
 /// How often the same refusal is said.
-const SAY_AGAIN_TIME: Duration = Duration::from_secs(60);
+pub(crate) const SAY_AGAIN_TIME: Duration = Duration::from_secs(60);
 /// How long a node is refused before it believes it.
-const REFUSED_TIME: Duration = Duration::from_millis(REFUSED_MS);
+pub(crate) const REFUSED_TIME: Duration = Duration::from_millis(REFUSED_MS);
 
 /// How often both ends of a connection say that they are there.
 const BEAT_TIME: Duration = Duration::from_millis(SILENCE_MS);
 /// After so many that did not come a connection is given up: what lies between two nodes may keep it open and pass
 /// nothing on. A node that was only stopped for some seconds keeps its connections.
 const SILENT_BEATS: u32 = 6;
-const SILENT_TIME: Duration = Duration::from_millis(SILENT_BEATS as u64 * SILENCE_MS);
+pub(crate) const SILENT_TIME: Duration = Duration::from_millis(SILENT_BEATS as u64 * SILENCE_MS);
 /// After how long a silence of its system a peer's connection is given up: one that has lost its power says nothing,
 /// and what was sent to it would be sent again and again, for minutes.
 const VANISHED_TIME: Duration = Duration::from_millis(4 * SILENCE_MS);
 
 /// Sets what all connections between nodes have in common.
-fn tune(stream: &TcpStream) -> std::io::Result<()> {
+pub(crate) fn tune(stream: &TcpStream) -> std::io::Result<()> {
     stream.set_nodelay(true)?;
     let socket = SockRef::from(stream);
     socket.set_tcp_keepalive(&TcpKeepalive::new().with_time(BEAT_TIME).with_interval(BEAT_TIME))?;
@@ -74,10 +72,10 @@ fn tune(stream: &TcpStream) -> std::io::Result<()> {
     Ok(())
 }
 
-struct Link {
-    address: SocketAddr,
-    requests: LaneSender,
-    bulk: LaneSender,
+pub(crate) struct Link {
+    pub(crate) address: SocketAddr,
+    pub(crate) requests: LaneSender,
+    pub(crate) bulk: LaneSender,
 }
 
 impl Link {
@@ -106,33 +104,33 @@ pub struct Peers {
     me: NodeId,
     /// What was refused and dropped.
     pub counters: Counters,
-    links: RwLock<BTreeMap<NodeId, Link>>,
-    afterwards: Afterwards,
+    pub(crate) links: RwLock<BTreeMap<NodeId, Link>>,
+    pub(crate) afterwards: Afterwards,
     callers: Mutex<Callers>,
     wanted: UnboundedSender<(NodeId, SocketAddr)>,
     faults: RwLock<Faults>,
     faults_set: Mutex<HashMap<u64, usize>>,
     chance: AtomicU64,
     /// Has this node dialled itself, by another address than its own, and not noticed yet?
-    met_itself: AtomicBool,
+    pub(crate) met_itself: AtomicBool,
     /// Who says that this node must not go on.
     objectors: Mutex<BTreeSet<NodeId>>,
-    complaints: Complaints,
+    pub(crate) complaints: Complaints,
     /// Strangers choose what they are complained of for: they take no room from what is said of members.
-    complaints_of_strangers: Complaints,
+    pub(crate) complaints_of_strangers: Complaints,
     /// Connections of nodes that are no members.
-    guests: Semaphore,
+    pub(crate) guests: Semaphore,
 }
 
 /// What was said in the log of late, and is not said again for a while.
 #[derive(Debug, Default)]
-struct Complaints(Mutex<HashMap<String, Instant>>);
+pub(crate) struct Complaints(Mutex<HashMap<String, Instant>>);
 
 impl Complaints {
     /// So many are said in that time, and no more: strangers choose what is complained of.
     const MOST: usize = 256;
 
-    fn is_news(&self, what: &str) -> bool {
+    pub(crate) fn is_news(&self, what: &str) -> bool {
         let mut said = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         said.retain(|_, at| at.elapsed() < SAY_AGAIN_TIME);
         let is_news = !said.contains_key(what) && said.len() < Self::MOST;
@@ -159,7 +157,7 @@ impl Peers {
             objectors: Mutex::default(),
             complaints: Complaints::default(),
             complaints_of_strangers: Complaints::default(),
-            guests: Semaphore::new(open_files::for_others(listen::GUESTS)),
+            guests: Semaphore::new(file_limit::for_others(listen::GUESTS)),
         }
     }
 
@@ -176,7 +174,7 @@ impl Peers {
 
     /// A connection of a member, or of a node that is none, has ended by itself. What was sent that cannot be is counted,
     /// and so is silence.
-    fn note_end(&self, what: &str, member: Option<&str>, why: &std::io::Error) {
+    pub(crate) fn note_end(&self, what: &str, member: Option<&str>, why: &std::io::Error) {
         let name = member.unwrap_or("a node that is no member");
         let why = match why.kind() {
             ErrorKind::InvalidData => {
@@ -240,7 +238,7 @@ impl Peers {
     }
 
     /// Another node says whether this one may go on.
-    fn note_objection(&self, by: NodeId, objects: bool) {
+    pub(crate) fn note_objection(&self, by: NodeId, objects: bool) {
         let mut objectors = self.objectors.lock().unwrap_or_else(PoisonError::into_inner);
         if objects {
             objectors.insert(by);
@@ -264,7 +262,7 @@ impl Peers {
     }
 
     /// A node talks that listens at this address: what is meant for it goes there from now on.
-    fn follow(&self, node: NodeId, address: SocketAddr) {
+    pub(crate) fn follow(&self, node: NodeId, address: SocketAddr) {
         let links = self.links.read().unwrap_or_else(PoisonError::into_inner);
         if links.get(&node).is_some_and(|link| link.address != address) {
             let _ = self.wanted.send((node, address));
@@ -286,7 +284,7 @@ impl Peers {
     }
 
     /// Sends a frame whatever faults are in force.
-    fn send_at_once(&self, to: NodeId, frame: &PeerFrame) {
+    pub(crate) fn send_at_once(&self, to: NodeId, frame: &PeerFrame) {
         self.enqueue(to, frame, Duration::ZERO);
     }
 
@@ -344,20 +342,20 @@ impl Peers {
     }
 
     /// Does a fault forbid to hear this node?
-    fn is_cut_from(&self, other: NodeId) -> bool {
+    pub(crate) fn is_cut_from(&self, other: NodeId) -> bool {
         self.faults.read().unwrap_or_else(PoisonError::into_inner).separate(self.me, other)
     }
 
     /// A number nobody else has.
-    fn next_number(&self) -> u64 {
+    pub(crate) fn next_number(&self) -> u64 {
         self.chance.fetch_add(1, Ordering::Relaxed)
     }
 
-    fn with_callers<R>(&self, work: impl FnOnce(&mut Callers) -> R) -> R {
+    pub(crate) fn with_callers<R>(&self, work: impl FnOnce(&mut Callers) -> R) -> R {
         work(&mut self.callers.lock().unwrap_or_else(PoisonError::into_inner))
     }
 
-    fn with_faults_set<R>(&self, work: impl FnOnce(&mut HashMap<u64, usize>) -> R) -> R {
+    pub(crate) fn with_faults_set<R>(&self, work: impl FnOnce(&mut HashMap<u64, usize>) -> R) -> R {
         work(&mut self.faults_set.lock().unwrap_or_else(PoisonError::into_inner))
     }
 }
@@ -378,7 +376,7 @@ pub async fn set_faults(node: Arc<Node>, faults: Faults) -> usize {
     set + 1
 }
 
-fn apply_faults(node: &Arc<Node>, faults: Faults) {
+pub(crate) fn apply_faults(node: &Arc<Node>, faults: Faults) {
     let cut: Vec<NodeId> =
         node.view().members.nodes.keys().copied().filter(|other| faults.separate(node.id, *other)).collect();
     *node.peers.faults.write().unwrap_or_else(PoisonError::into_inner) = faults;

@@ -6,6 +6,7 @@ mod bench;
 mod client;
 mod cluster;
 mod copy;
+pub mod demo;
 mod doctor;
 mod dump_file;
 mod import;

@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 
 use causal::{ActorBytes, DecodeError, Dot, DotFun, Hlc, MAX_COUNTER, Reader, Reason};
 
-use super::{ItemBytes, KeyBytes, PayloadBytes, Place, StoreBytes, StoreReader, StoreWriter, Visit, Wanted};
-use crate::register::{Held, Stamped};
-use crate::rope::{PageItem, Rope};
-use crate::zset::Scored;
+use crate::bytes::{ItemBytes, KeyBytes, PayloadBytes, Place, StoreBytes, StoreReader, StoreWriter, Visit, Wanted};
+use crate::sequence::rope::{PageItem, Rope};
+use crate::types::register::{Held, Stamped};
+use crate::types::zset::Scored;
 use crate::{Boxed, Contribution, Deadline, DotMap, Log, Mark, Num, Scalar, Seen, Tally, ZSet};
 
 /// ```text

@@ -4,10 +4,10 @@ mod explain;
 mod hedge;
 mod in_place;
 mod read;
-mod repeat;
+mod read_budget;
+mod retry;
 mod route;
 mod session;
-mod weight;
 mod write;
 
 use std::collections::BTreeMap;
@@ -24,9 +24,8 @@ pub use hedge::HedgeCount;
 pub(super) use hedge::Hedges;
 pub(super) use in_place::InPlace;
 use read::Reading;
-use route::in_time_left;
+pub use read_budget::{Scales, Weight};
 pub(super) use session::{Bringing, Parked};
-pub use weight::{Scales, Weight};
 
 /// A request that waits for other nodes.
 #[derive(Debug)]

@@ -3,12 +3,13 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use crate::id::{Context, Incarnation, NodeId, PartitionId};
+use crate::context::Context;
+use crate::id::{Incarnation, NodeId, PartitionId};
 use crate::layout::View;
 use crate::message::Message;
+use crate::model::place::CellId;
 use crate::operation::{Answer, Request};
 use crate::partition::MergeNote;
-use crate::place::CellId;
 use crate::record::CellState;
 use crate::store::{Batch, BatchSeq};
 

@@ -6,7 +6,7 @@
 
 use std::collections::VecDeque;
 
-use crate::core::on_the_way::Asked;
+use crate::core::in_flight::Asked;
 use crate::core::{Action, Core, Step, Until};
 use crate::id::{NodeId, PartitionId};
 use crate::message::{Cursor, Message};

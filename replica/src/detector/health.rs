@@ -51,8 +51,9 @@ impl Health {
 
 #[cfg(test)]
 mod tests {
-    use super::{Health, MAX_STRETCH_PERCENT};
+    use super::Health;
     use crate::cluster::BEAT_MS;
+    use crate::detector::MAX_STRETCH_PERCENT;
 
     #[test]
     fn who_was_late_is_patient_for_a_while() {

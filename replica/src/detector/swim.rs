@@ -227,7 +227,8 @@ impl Detector for Swim {
 
 #[cfg(test)]
 mod tests {
-    use super::{Detector as _, Opinion, Swim, Word};
+    use super::Swim;
+    use crate::detector::{Detector as _, Opinion, Word};
     use crate::id::{Incarnation, NodeId};
     use quickcheck::quickcheck;
 

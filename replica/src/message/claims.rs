@@ -6,7 +6,8 @@
 //! run. But it could never get past a run of years to come, and all that it writes would count as replaced: so those are
 //! not believed ([`Horizon`]).
 
-use crate::id::{Context, Dot, Incarnation, Seen};
+use crate::context::Context;
+use crate::id::{Dot, Incarnation, Seen};
 use crate::message::{Change, Compared, KeyState, Message};
 use crate::operation::{Operation, Write};
 use crate::partition::Roster;

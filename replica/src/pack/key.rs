@@ -9,8 +9,8 @@
 //! ```
 
 use crate::digest;
+use crate::model::place::CellId;
 use crate::pack::{Names, Packer, Unpacker, damaged};
-use crate::place::CellId;
 use crate::record::{CellState, KeyRecord, Meta, VERSION};
 use crate::residual::Residual;
 use crate::store::StoreError;

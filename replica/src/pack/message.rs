@@ -17,9 +17,9 @@ use serde::ser::{Serialize, Serializer};
 
 use crate::id::{Actor, Dot, Incarnation, NodeId};
 use crate::message::{Cursor, KeyState, MissingKeys, StatedCell, StreamedRange};
+use crate::model::place::{CellId, CellKind, Place};
 use crate::operation::ByteString;
 use crate::pack::{Names, Packer, Unpacker, damaged};
-use crate::place::{CellId, CellKind, Place};
 use crate::residual::Residual;
 use crate::store::StoreError;
 
@@ -296,9 +296,10 @@ impl<'de> Deserialize<'de> for StreamedRange {
 
 #[cfg(test)]
 mod tests {
-    use super::{Cursor, KeyState, MissingKeys, StreamedRange};
-    use crate::id::{Actor, Cell, Context, Dot, Entry, Incarnation, NodeId};
-    use crate::place::{CellId, Place};
+    use crate::context::Context;
+    use crate::id::{Actor, Cell, Dot, Entry, Incarnation, NodeId};
+    use crate::message::{Cursor, KeyState, MissingKeys, StreamedRange};
+    use crate::model::place::{CellId, Place};
     use crate::record::CellState;
     use crdt::{Content, Hlc};
     use quickcheck::quickcheck;

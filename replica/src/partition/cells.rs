@@ -3,13 +3,14 @@
 
 use std::ops::ControlFlow;
 
+use crate::context::Context;
 use crate::digest;
-use crate::id::{Context, Dot};
-use crate::pack::key as pack;
+use crate::id::Dot;
+use crate::model::place::{CellId, CellKind};
+use crate::pack::key;
 use crate::partition::Partition;
 use crate::partition::expiry::Ttls;
-use crate::partition::order::Stand;
-use crate::place::{CellId, CellKind};
+use crate::partition::rank_index::Stand;
 use crate::record::{self, CellState, KeyRecord};
 use crate::store::{StoreError, Txn};
 
@@ -68,7 +69,7 @@ impl Partition {
         let path = record::key_record(self.id, key);
         let stored = txn.get(&path)?;
         let bytes = stored.as_ref().map_or(0, |record| size_of(&path, record));
-        let record = stored.map(|bytes| pack::unpack(&bytes, &self.names)).transpose();
+        let record = stored.map(|bytes| key::unpack(&bytes, &self.names)).transpose();
         Ok(record.map(|record| {
             let (stored, record) = (record.is_some(), record.unwrap_or_default());
             let (was_present, digest) = (record.is_present(), record.digest);
@@ -89,7 +90,7 @@ impl Partition {
         self.census.get_mut().note_change(&open);
         let path = record::key_record(self.id, &open.key);
         let present = (open.was_present, open.record.is_present());
-        let record = (!open.record.is_nothing()).then(|| pack::pack(&open.record, &mut self.names));
+        let record = (!open.record.is_nothing()).then(|| key::pack(&open.record, &mut self.names));
         let grown = open.grown + record.as_ref().map_or(0, |record| size_of(&path, record));
         self.sums.replace(&path, &open.key, (open.digest, open.record.digest), present, grown);
         match record {
@@ -112,7 +113,7 @@ impl Partition {
         }
         let path = record::cell(self.id, &open.key, id);
         let Some(record) = txn.get(&path)? else { return Ok(None) };
-        Ok(Some((pack::unpack_cell(&record, &self.names)?, size_of(&path, &record))))
+        Ok(Some((key::unpack_cell(&record, &self.names)?, size_of(&path, &record))))
     }
 
     pub(crate) fn load_cell(&self, txn: &Txn<'_>, open: &OpenKey, id: CellId) -> Result<OpenCell, StoreError> {
@@ -160,7 +161,7 @@ impl Partition {
         open.grown -= cell.bytes;
         match (keep, cell.stored) {
             (true, _) => {
-                let record = pack::pack_cell(&cell.state, &mut self.names);
+                let record = key::pack_cell(&cell.state, &mut self.names);
                 open.grown += size_of(&path, &record);
                 txn.put(path, record);
             }

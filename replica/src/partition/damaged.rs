@@ -8,12 +8,12 @@ use std::ops::ControlFlow;
 
 use crdt::reading;
 
+use crate::context::Context;
 use crate::digest;
-use crate::id::Context;
-use crate::pack::key as pack;
+use crate::model::place::{CellId, CellKind};
+use crate::pack::key;
 use crate::partition::cells::size_of;
 use crate::partition::{OpenCell, OpenKey, Partition};
-use crate::place::{CellId, CellKind};
 use crate::record::{self, KeyRecord};
 use crate::store::{StoreError, Txn};
 
@@ -49,7 +49,7 @@ impl Partition {
         }
         let path = record::cell(self.id, &open.key, &id);
         match txn.get(&path)? {
-            Some(record) if pack::unpack_cell(&record, &self.names).is_err() => {
+            Some(record) if key::unpack_cell(&record, &self.names).is_err() => {
                 let bytes = size_of(&path, &record);
                 Ok(OpenCell { stored: true, bytes, is_lost: true, ..OpenCell::absent(id) })
             }
@@ -69,11 +69,11 @@ impl Partition {
             let key = record::key_in(&path)?.to_vec();
             let Some(stored) = txn.get(&path)? else { continue };
             if record::changed_key(&path).is_some() {
-                let is_lost = pack::unpack(&stored, &self.names).is_err();
+                let is_lost = key::unpack(&stored, &self.names).is_err();
                 if is_lost && self.recount(txn, &key)?.record.cells == 0 {
                     txn.remove(path);
                 }
-            } else if pack::unpack_cell(&stored, &self.names).is_err()
+            } else if key::unpack_cell(&stored, &self.names).is_err()
                 && let Ok(mut open) = self.open(txn, &key)
             {
                 open.grown -= size_of(&path, &stored);
@@ -92,7 +92,7 @@ impl Partition {
         txn.scan(&prefix, &prefix, &mut |path, record| {
             bytes += (path.len() + record.len()) as u64;
             actual.cells += 1;
-            match record::cell_in(path).and_then(|id| Ok((id, pack::unpack_cell(record, &self.names)?))) {
+            match record::cell_in(path).and_then(|id| Ok((id, key::unpack_cell(record, &self.names)?))) {
                 Ok((id, cell)) => {
                     if let Some(count) = actual.counts.of_mut(id.kind) {
                         *count += u64::from(reading::is_present(&cell.live));

@@ -6,8 +6,8 @@ use std::ops::ControlFlow;
 use crdt::reading;
 
 use crate::id::Actor;
+use crate::model::place::{CellId, CellKind};
 use crate::partition::{OpenKey, Partition};
-use crate::place::{CellId, CellKind};
 use crate::record::CellState;
 use crate::store::{StoreError, Txn};
 

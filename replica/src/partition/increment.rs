@@ -4,10 +4,10 @@ use crdt::rules::{Label, number};
 use crdt::{Content, Decimal, reading};
 
 use crate::id::{Cell, Dot};
+use crate::model::place::CellId;
 use crate::operation::Failure;
 use crate::partition::write::{Put, Writing};
 use crate::partition::{OpenCell, OpenKey, Partition};
-use crate::place::CellId;
 use crate::store::{StoreError, Txn};
 
 /// When an actor has so many addends in a cell, the next one takes them in.

@@ -4,15 +4,16 @@ use std::ops::{ControlFlow, Range};
 
 use crdt::reading;
 
+use crate::context::Context;
 use crate::digest;
-use crate::id::{Cell, Context};
+use crate::id::Cell;
 use crate::message::KeyState;
+use crate::model::place::{CellId, CellKind, Counts};
 use crate::operation::{ByteString, Failure, Found, OwnerReport, Read, places};
-use crate::pack::key as pack;
+use crate::pack::key;
 use crate::partition::expiry::{Expired, Ttls, hide};
 use crate::partition::meter::{CELL_BYTES, Meter};
 use crate::partition::{OpenKey, Partition, Start};
-use crate::place::{CellId, CellKind, Counts};
 use crate::record::{self, CellState, DotTable, KeyHash, KeyRecord};
 use crate::store::{StoreError, Txn};
 
@@ -412,7 +413,7 @@ impl Partition {
                 return ControlFlow::Break(());
             }
             (looked_at, last, bytes) = (looked_at + 1, Some(hash), bytes + path.len() + value.len());
-            match record::key_in(path).and_then(|key| Ok((key.to_vec(), pack::unpack(value, &self.names)?))) {
+            match record::key_in(path).and_then(|key| Ok((key.to_vec(), key::unpack(value, &self.names)?))) {
                 Ok(candidate) => candidates.push(candidate),
                 Err(error) => damaged = Some(error),
             }
@@ -460,10 +461,10 @@ impl Partition {
             ..OwnerReport::default()
         };
         let of_key = CellState { residual: open.record.residual.clone(), ..CellState::default() };
-        let mut metadata = pack::metadata_bytes(&of_key);
+        let mut metadata = key::metadata_bytes(&of_key);
         for id in ids {
             let state = self.load_cell(txn, &open, id.clone())?.state;
-            metadata += pack::metadata_bytes(&state);
+            metadata += key::metadata_bytes(&state);
             if report.cells.len() < EXPLAINED_CELLS {
                 report.cells.push((id, state.live.dots().copied().collect()));
             }

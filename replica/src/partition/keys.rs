@@ -5,9 +5,11 @@ use std::ops::{Bound, ControlFlow, Range};
 use crdt::rules::Label;
 use crdt::{Hlc, reading};
 
-use crate::id::{Actor, Context, Dot, PartitionId};
+use crate::context::Context;
+use crate::id::{Actor, Dot, PartitionId};
+use crate::model::place::{CellId, CellKind};
 use crate::operation::{ByteString, Failure, Found, Read, Write, Written};
-use crate::pack::key as pack;
+use crate::pack::key;
 use crate::partition::Partition;
 use crate::partition::cells::OpenKey;
 use crate::partition::expiry::hide;
@@ -15,10 +17,9 @@ use crate::partition::increment::Amount;
 use crate::partition::inspect::Page;
 use crate::partition::meter::{CELL_BYTES, Meter};
 use crate::partition::noted::{Noted, WriteNote};
-use crate::partition::order::{Draft, Order, Orders, Stand};
+use crate::partition::procedure::Procedures;
+use crate::partition::rank_index::{Draft, Order, Orders, Stand};
 use crate::partition::write::{Moment, Put, Writing};
-use crate::place::{CellId, CellKind};
-use crate::procedure::Procedures;
 use crate::record::{self, CellState, KeyHash, value_bytes};
 use crate::store::{StoreError, Txn};
 
@@ -527,7 +528,7 @@ impl Partition {
         let prefix = path(b"");
         let has_ends = kind.has_ends();
         let (mut damaged, mut reached) = (None, None);
-        let mut each = |path: &[u8], bytes: &[u8]| match pack::unpack_cell(bytes, &self.names) {
+        let mut each = |path: &[u8], bytes: &[u8]| match key::unpack_cell(bytes, &self.names) {
             Ok(cell) if crdt::reading::is_present(&cell.live) => {
                 let name = &path[prefix.len()..];
                 if has_ends && reached.is_none() {

@@ -7,9 +7,10 @@
 use std::collections::VecDeque;
 use std::ops::ControlFlow;
 
-use crate::id::{Context, Dot, NodeId};
+use crate::context::Context;
+use crate::id::{Dot, NodeId};
+use crate::model::place::Place;
 use crate::partition::Partition;
-use crate::place::Place;
 use crate::record::{self, DotTable};
 use crate::store::{StoreError, Txn};
 

@@ -16,9 +16,10 @@
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 
-use crate::id::{Actor, Context};
+use crate::context::Context;
+use crate::id::Actor;
+use crate::model::place::{CellId, Place};
 use crate::partition::Partition;
-use crate::place::{CellId, Place};
 use crate::record;
 use crate::residual::Residual;
 use crate::store::{StoreError, Txn};
@@ -188,10 +189,11 @@ mod tests {
 
     use uuid::Uuid;
 
-    use crate::id::{Actor, Context, Dot, Incarnation, NodeId, PartitionId};
+    use crate::context::Context;
+    use crate::id::{Actor, Dot, Incarnation, NodeId, PartitionId};
     use crate::message::{Change, ClockNote};
+    use crate::model::place::{CellId, Place};
     use crate::partition::{Partition, Picture, Roster};
-    use crate::place::{CellId, Place};
     use crate::store::{Edits, MemoryStore, Txn};
 
     fn actor(node: u128, run: u32) -> Actor {

@@ -1,13 +1,13 @@
 //! Map and reduce over a page of keys, where they are.
 
+use crate::coverage::Reduced;
 use crate::operation::Failure;
 use crate::partition::Partition;
 use crate::partition::keys::Keys;
+use crate::partition::procedure::{Mapped, Procedures};
 use crate::partition::write::{Moment, Writing};
-use crate::procedure::{Mapped, Procedures};
 use crate::record::{self, KeyHash};
 use crate::store::Txn;
-use crate::sweep::Reduced;
 
 /// What one page may come to.
 const MAPPED_BYTES: usize = 8 * 1024 * 1024;

@@ -1,6 +1,6 @@
 //! What is noted of writes while they are carried out, for an application that tells others of them.
 
-use crate::place::CellId;
+use crate::model::place::CellId;
 
 /// Something that a write did to a key beside what it was asked to.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -14,9 +14,10 @@ use std::ops::ControlFlow;
 
 use crdt::Content;
 
-use crate::id::{Actor, Context, Dot, NodeId, Seen};
+use crate::context::Context;
+use crate::id::{Actor, Dot, NodeId, Seen};
+use crate::model::place::Place;
 use crate::partition::Partition;
-use crate::place::Place;
 use crate::record::{self, DotTable};
 use crate::store::{StoreError, Txn};
 

@@ -9,12 +9,13 @@
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 
-use crate::id::{Cell, Context, NodeId, PartitionId};
+use crate::context::Context;
+use crate::id::{Cell, NodeId, PartitionId};
 use crate::message::{Cursor, KeyState, StreamedRange};
+use crate::model::place::{CellId, Place};
 use crate::operation::ByteString;
-use crate::pack::key as pack;
+use crate::pack::key;
 use crate::partition::{Joined, Partition};
-use crate::place::{CellId, Place};
 use crate::record;
 use crate::store::{StoreError, Txn};
 
@@ -164,13 +165,13 @@ impl Partition {
         let (mut cells, mut cut, mut damaged) = (Vec::new(), None, None);
         *bytes += 64 + key.len();
         if from.is_none() && !open.record.value.is_nothing() {
-            *bytes += pack::size_of(&open.record.value);
+            *bytes += key::size_of(&open.record.value);
             cells.push((CellId::value(), open.record.value.clone()));
         }
         let prefix = record::cells(self.id, key);
         let start = from.map_or(prefix.clone(), |cell| record::cell(self.id, key, cell));
         txn.scan(&prefix, &start, &mut |path, value| {
-            let read = record::cell_in(path).and_then(|id| Ok((id, pack::unpack_cell(value, &self.names)?)));
+            let read = record::cell_in(path).and_then(|id| Ok((id, key::unpack_cell(value, &self.names)?)));
             match read {
                 Ok((id, _)) if from == Some(&id) => {}
                 Ok((id, state)) => {

@@ -8,12 +8,13 @@
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 
-use crate::id::{Context, Dot};
+use crate::context::Context;
+use crate::id::Dot;
 use crate::message::{KeyState, MissingKeys};
+use crate::model::place::{CellId, Place};
 use crate::operation::ByteString;
-use crate::pack::key as pack;
+use crate::pack::key;
 use crate::partition::{Joined, Partition};
-use crate::place::{CellId, Place};
 use crate::record::{self, CellState, DotTable};
 use crate::store::{StoreError, Txn};
 
@@ -168,7 +169,7 @@ impl Partition {
 
 /// About what it takes in a message.
 fn size_of_cell((id, cell): &(CellId, CellState)) -> usize {
-    64 + id.name.len() + pack::size_of(cell)
+    64 + id.name.len() + key::size_of(cell)
 }
 
 /// Each event names its key and cell.

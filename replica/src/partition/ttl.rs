@@ -3,12 +3,13 @@
 use crdt::rules::{Label, NEVER, number};
 use crdt::{Content, Hlc, reading};
 
-use crate::id::{Actor, Context, Dot, Entry};
+use crate::context::Context;
+use crate::id::{Actor, Dot, Entry};
+use crate::model::place::{CellId, CellKind, Place};
 use crate::partition::expiry::{Expired, Ttls};
 use crate::partition::noted::Noted;
 use crate::partition::write::{Put, Sweep, Writing};
 use crate::partition::{OpenKey, Partition};
-use crate::place::{CellId, CellKind, Place};
 use crate::store::{StoreError, Txn};
 
 /// Which entries of a TTL cell are meant, by their labels.

@@ -12,15 +12,16 @@ use std::ops::ControlFlow;
 
 use crdt::{Content, Tallies, reading};
 
+use crate::context::Context;
 use crate::digest;
 use crate::hash_tree::{FANOUT, HashTree, LEAVES, first_hash_of};
-use crate::id::{Cell, Context, Dot, Entry, NodeId, Seen};
+use crate::id::{Cell, Dot, Entry, NodeId, Seen};
 use crate::message::{Change, KeyState, Ticket};
+use crate::model::place::{CellId, Place};
 use crate::operation::ByteString;
-use crate::pack::key as pack;
+use crate::pack::key;
 use crate::partition::damaged::Recount;
 use crate::partition::{Joined, OpenKey, Partition};
-use crate::place::{CellId, Place};
 use crate::record::{self, CellState, KeyHash, KeyRecord};
 use crate::store::{StoreError, Txn};
 
@@ -239,7 +240,7 @@ impl Partition {
         // for removed.
         let stored = txn.get(path)?;
         let mut bytes = stored.as_ref().map_or(0, |record| (path.len() + record.len()) as u64);
-        let stored = stored.map(|bytes| pack::unpack(&bytes, &self.names));
+        let stored = stored.map(|bytes| key::unpack(&bytes, &self.names));
         if let Some(Err(why)) = stored {
             found.damage.push(format!("the record of key {:?} is lost here ({why})", name()));
             self.unreadable.insert(path.to_vec());
@@ -247,7 +248,7 @@ impl Partition {
         }
         let mut open = self.open(txn, key)?;
         let Recount { record: actual, bytes: of_cells, broken } = self.recount(txn, key)?;
-        found.bytes += KEY_COSTS_BYTES + pack::size_of(&open.record.value) + of_cells as usize;
+        found.bytes += KEY_COSTS_BYTES + key::size_of(&open.record.value) + of_cells as usize;
         bytes += of_cells;
         let decodes = broken.is_empty();
         for (path, why) in broken {
@@ -352,7 +353,7 @@ impl Partition {
                 return ControlFlow::Break(());
             }
             // One that does not decode is as good as absent: the other replica's is put in its place.
-            match (record::key_in(path), pack::unpack(bytes, &self.names)) {
+            match (record::key_in(path), key::unpack(bytes, &self.names)) {
                 (Ok(key), Ok(record)) if record.digest != 0 => drop(digests.insert(key.to_vec(), record.digest)),
                 (Ok(_), _) => {}
                 (Err(error), _) => damaged = Some(error),

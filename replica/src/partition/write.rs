@@ -3,14 +3,15 @@
 use crdt::rules::{Label, number};
 use crdt::{Content, Hlc, Tallies, reading};
 
-use crate::id::{Actor, Context, Dot, Entry, Seen};
+use crate::context::Context;
+use crate::id::{Actor, Dot, Entry, Seen};
 use crate::message::Change;
+use crate::model::place::{CellId, CellKind, Place};
 use crate::operation::{ByteString, Failure, Observed, Write, Written};
 use crate::partition::noted::{Noted, Notes};
-use crate::partition::order::Stand;
+use crate::partition::procedure::Procedures;
+use crate::partition::rank_index::Stand;
 use crate::partition::{Keys, OpenCell, OpenKey, Partition};
-use crate::place::{CellId, CellKind, Place};
-use crate::procedure::Procedures;
 use crate::record::value_bytes;
 use crate::store::{StoreError, Txn};
 

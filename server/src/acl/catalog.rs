@@ -3,6 +3,7 @@
 use std::collections::HashMap;
 use std::sync::OnceLock;
 
+use crate::command::spec::{self, categories};
 use crate::command::{self, Command};
 
 /// The categories, in the order in which ACL CAT has them; a command's are bits in this order. The last one is of our
@@ -55,13 +56,13 @@ impl Catalog {
         let mut catalog =
             Self { names: Vec::new(), categories: Vec::new(), within: HashMap::new(), ids: HashMap::new() };
         for command in command::all() {
-            catalog.add(command.name, &command::categories(command));
+            catalog.add(command.name, &spec::categories::categories(command));
         }
         for command in command::all() {
             let first = catalog.names.len() as CommandId;
-            for sub in command::subcommands(command) {
+            for sub in spec::subcommands::subcommands(command) {
                 let name = format!("{}|{}", command.name, sub.name);
-                catalog.add(&name, &command::categories_of_sub(command, sub));
+                catalog.add(&name, &categories::categories_of_sub(command, sub));
             }
             let behind = catalog.names.len() as CommandId;
             if behind > first {
@@ -134,7 +135,7 @@ mod tests {
             assert!((of & fast == 0) != (of & slow == 0), "{} is fast or slow", catalog.name(id));
         }
         for command in command::all() {
-            for name in command::categories(command) {
+            for name in spec::categories::categories(command) {
                 assert!(category(name).is_some(), "{} is in {name}, which is no category", command.name);
             }
         }

@@ -6,8 +6,8 @@ use std::io::{self, Write as _};
 use std::path::Path;
 use std::sync::Arc;
 
-use super::user::{Definition, User};
-use crate::files;
+use crate::acl::user::{Definition, User};
+use crate::os::files;
 
 /// What a file has; if a line is wrong, what is wrong, line by line, and nothing else.
 pub(super) fn read(path: &Path) -> Result<BTreeMap<String, Definition>, String> {

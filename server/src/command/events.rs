@@ -3,8 +3,9 @@
 
 use replica::{CellId, CellKind, Failure, Keys, Read, StoreError, Write, Written};
 
-use crate::command::{Arguments, Command, IN_TURN};
-use crate::notifications::event;
+use crate::clients::notifications::event;
+use crate::command::{Command, IN_TURN};
+use crate::request::arguments::Arguments;
 use crate::resp::Reply;
 
 /// What of a key tells whether a command has made it, changed it, taken it away.

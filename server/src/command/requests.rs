@@ -8,15 +8,15 @@ use replica::{
     QuorumKind, Read, Request, Tells, Write, Written,
 };
 
-use crate::command::arguments::Arguments;
-use crate::command::refusal::refusal;
+use crate::command::procedures::{self, Call, encode_command};
 use crate::command::{KeyPlaces, NO_KEYS, PAIRS, find};
 use crate::config::{MAX_NAME_BYTES, Setting};
-use crate::gather::{Finish, Step};
 use crate::node::Node;
-use crate::procedures::{self, Call, encode_command};
+use crate::request::arguments::Arguments;
+use crate::request::error::refusal;
+use crate::request::session::{LastWrite, Quorums, Session};
 use crate::resp::Reply;
-use crate::session::{LastWrite, Quorums, Session};
+use crate::runtime::gather::{Finish, Step};
 
 /// How many bytes of keys one command may multiply into.
 pub(super) const CELLS_TIMES_KEY_BYTES: usize = 32 * 1024 * 1024;

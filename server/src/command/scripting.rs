@@ -15,17 +15,18 @@ use std::time::Duration;
 
 use replica::{ByteString, Keys, Operation};
 
-pub(crate) use interpreter::{Reach, Script, carry_out_script};
-use interpreter::{check_source, header};
-
-use crate::command::refusal::{Done, Refused};
+use crate::command::dot::with;
 use crate::command::requests::call;
-use crate::command::with;
-use crate::command::{ANYWHERE, Arguments, Command, KeyPlaces, NO_KEYS, here};
-use crate::gather::Step;
+use crate::command::scripting::interpreter::{check_source, header};
+use crate::command::{ANYWHERE, Command, KeyPlaces, NO_KEYS, here};
 use crate::node::Node;
+use crate::request::arguments::Arguments;
+use crate::request::error::{Done, Refused};
+use crate::request::session::Session;
 use crate::resp::Reply;
-use crate::session::Session;
+use crate::runtime::gather::Step;
+
+pub(crate) use interpreter::{Reach, Script, carry_out_script};
 
 const GROUP: &str = "scripting";
 const KEYS: KeyPlaces = KeyPlaces::Scripted;

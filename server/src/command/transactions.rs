@@ -1,24 +1,26 @@
 //! MULTI and EXEC: the commands of one slot as one atomic batch, where its keys are coordinated. Those of several:
 //! [`across`].
 
+mod cross_slot;
+
 use std::rc::Rc;
 use std::sync::Arc;
 
 use replica::{Answer, ByteString, Operation};
 
-use crate::budget::Budget;
-use crate::command::across;
-use crate::command::refusal::refusal;
+use crate::command::data::sorting::looks_elsewhere;
+use crate::command::dot::with::with_options;
+use crate::command::procedures::{self, Call};
 use crate::command::requests::{Asker, call_on, check_name, request};
 use crate::command::scripting::{prepare_for_exec, with_time_to_run};
-use crate::command::sorting::looks_elsewhere;
-use crate::command::with::with_options;
-use crate::command::{ALL_KEYS, ANYWHERE, Arguments, Command, IN_TURN, KeyPlaces, NO_KEYS, find, here, keyless};
-use crate::gather::Step;
+use crate::command::{ALL_KEYS, ANYWHERE, Command, IN_TURN, KeyPlaces, NO_KEYS, find, here, keyless};
 use crate::node::Node;
-use crate::procedures::{self, Call};
+use crate::node::budget::Budget;
+use crate::request::arguments::Arguments;
+use crate::request::error::refusal;
+use crate::request::session::{Session, Transaction, Watched};
 use crate::resp::Reply;
-use crate::session::{Session, Transaction, Watched};
+use crate::runtime::gather::Step;
 
 /// How large the commands of a transaction may be together.
 const TRANSACTION_BYTES: usize = 64 * 1024 * 1024;
@@ -151,7 +153,7 @@ fn send(commands: Vec<Vec<ByteString>>, watched: &Watched, session: &mut Session
         Ok(keys) => keys,
         // What is watched guards what is in its slot.
         Err(_) if watched.is_empty() && node.config.cross_slot.get() > 0 => {
-            return across::exec(commands, session, node).unwrap_or_else(Step::Reply);
+            return cross_slot::exec(commands, session, node).unwrap_or_else(Step::Reply);
         }
         Err(refused) => return refused.into(),
     };

@@ -7,14 +7,15 @@ use replica::ByteString;
 use tokio::sync::mpsc::{Sender, channel};
 use tokio::sync::oneshot;
 
-use super::problem::{Problem, refused};
 use crate::acl::User;
-use crate::budget::Budget;
-use crate::command::{self, Arguments};
-use crate::gather::Step;
+use crate::command::{self, authorize};
+use crate::http::problem::{Problem, refused};
 use crate::node::Node;
+use crate::node::budget::Budget;
+use crate::request::arguments::Arguments;
+use crate::request::session::Session;
 use crate::resp::{Protocol, Reply};
-use crate::session::Session;
+use crate::runtime::gather::Step;
 
 /// How many requests may wait for their turn.
 const WAITING_CALLS: usize = 1_024;
@@ -74,7 +75,7 @@ impl Commands {
     /// The request's user, if he may do that. For what is no command, but tells as much as one.
     pub(super) fn check(&self, command: &Words) -> Result<Arc<User>, Problem> {
         let user = USER.try_with(Arc::clone).map_err(|_| refused("NOAUTH Authentication required."))?;
-        match command::check_words(&user, command) {
+        match authorize::check_words(&user, command) {
             Err(Reply::Error(why)) => Err(refused(&why)),
             _ => Ok(user),
         }

@@ -14,16 +14,15 @@ use futures_util::stream::unfold;
 use replica::{NodeId, PartitionId};
 use serde_json::{Value, json};
 
-use super::commands::{Words, words};
-use super::problem::Problem;
-use super::{App, DESCRIPTION, json};
 use crate::acl::User;
-use crate::command::check_words;
-use crate::drain::Stage;
-use crate::merges;
-use crate::metrics;
+use crate::clients::pubsub::{Messages, Subscriber, Topic};
+use crate::command::authorize::check_words;
+use crate::http::commands::{Words, words};
+use crate::http::problem::Problem;
+use crate::http::{App, DESCRIPTION, json, metrics};
+use crate::keyspace::merge_report;
 use crate::node::Node;
-use crate::pubsub::{Messages, Subscriber, Topic};
+use crate::node::drain::Stage;
 use crate::resp::Reply;
 
 pub(super) async fn description() -> Response {
@@ -142,7 +141,7 @@ impl Follower {
     fn new(node: &Arc<Node>, user: Arc<User>) -> Self {
         let id = node.next_client.fetch_add(1, Ordering::Relaxed);
         let (subscriber, messages) = Subscriber::new(id);
-        node.pubsub.subscribe(Topic::Channel, merges::CHANNEL, &subscriber);
+        node.pubsub.subscribe(Topic::Channel, merge_report::CHANNEL, &subscriber);
         Self { node: Arc::clone(node), user, id, messages }
     }
 
@@ -167,7 +166,7 @@ impl Drop for Follower {
 
 /// What whoever follows merges must be allowed.
 fn follow() -> Words {
-    words([&b"SUBSCRIBE"[..], merges::CHANNEL])
+    words([&b"SUBSCRIBE"[..], merge_report::CHANNEL])
 }
 
 /// Each merge of this node as it happens, as server-sent events.

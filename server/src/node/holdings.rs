@@ -47,7 +47,7 @@ impl Holdings {
 }
 
 /// Says what has changed, as long as the node runs.
-pub(super) async fn announce(node: Arc<Node>) {
+pub(crate) async fn announce(node: Arc<Node>) {
     let mut next = Instant::now();
     loop {
         node.holdings.has_changed.notified().await;

@@ -19,7 +19,7 @@ pub struct Counters {
 }
 
 impl Counters {
-    pub(super) fn refused(&self) {
+    pub(crate) fn refused(&self) {
         self.refused.fetch_add(1, Ordering::Relaxed);
     }
 
@@ -39,7 +39,7 @@ impl Counters {
         self.dropped_late.fetch_add(1, Ordering::Relaxed);
     }
 
-    pub(super) fn strange(&self) {
+    pub(crate) fn strange(&self) {
         self.strange.fetch_add(1, Ordering::Relaxed);
     }
 

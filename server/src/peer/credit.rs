@@ -61,13 +61,13 @@ pub struct Owed {
 }
 
 impl Credit {
-    pub(super) fn new(lane: Lane) -> Arc<Self> {
+    pub(crate) fn new(lane: Lane) -> Arc<Self> {
         let (owed_bytes, dealt_with_bytes) = (AtomicUsize::new(0), AtomicUsize::new(0));
         Arc::new(Self { lane, owed_bytes, dealt_with_bytes, is_due: Notify::new() })
     }
 
     /// A frame has come; nothing if there was no credit for it.
-    pub(super) fn owe(self: &Arc<Self>, bytes: usize) -> Option<Owed> {
+    pub(crate) fn owe(self: &Arc<Self>, bytes: usize) -> Option<Owed> {
         let bytes = bytes + FRAME_COSTS_BYTES;
         let before = self.owed_bytes.fetch_add(bytes, Ordering::AcqRel);
         let owed = Owed { credit: Arc::clone(self), bytes };
@@ -75,7 +75,7 @@ impl Credit {
     }
 
     /// Tells the sender what was dealt with, as long as it is there.
-    pub(super) async fn tell(&self, mut stream: impl AsyncWrite + Unpin, is_watched: bool) {
+    pub(crate) async fn tell(&self, mut stream: impl AsyncWrite + Unpin, is_watched: bool) {
         let mut in_all_bytes = 0_u64;
         loop {
             if is_watched {

@@ -19,16 +19,16 @@ use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncRead, AsyncReadExt as _};
 use tokio::time::timeout;
 
-use crate::fault::Faults;
+use crate::clients::pubsub::Topic;
 use crate::peer::SILENT_TIME;
-use crate::peer::greeting::GREETING_BYTES;
+use crate::peer::fault::Faults;
+use crate::peer::handshake::GREETING_BYTES;
 use crate::peer::sequence::Sequence;
-use crate::pubsub::Topic;
 
 /// The greatest frame: a key's state, or a batch of anti-entropy with one greatest value in it.
-pub(super) const FRAME_BYTES: usize = 256 * 1024 * 1024;
+pub(crate) const FRAME_BYTES: usize = 256 * 1024 * 1024;
 /// The greatest of a node that is no member: it has little to say.
-pub(super) const STRANGER_FRAME_BYTES: usize = 256 * 1024;
+pub(crate) const STRANGER_FRAME_BYTES: usize = 256 * 1024;
 /// How much of a frame comes in a second at least, beside what comes in any case until a connection is given up. The story: one
 /// was announced 16 MiB longer than it was, with right sums; what was said after it was taken for its end, and two nodes
 /// were strangers to each other for minutes.
@@ -56,7 +56,7 @@ pub enum PeerFrame {
 }
 
 /// A frame, ready to be sent.
-pub(super) fn encode<T: Serialize>(value: &T) -> Vec<u8> {
+pub(crate) fn encode<T: Serialize>(value: &T) -> Vec<u8> {
     let mut head = Vec::with_capacity(USUAL_BYTES);
     head.extend_from_slice(BEAT);
     // Writing into memory fails only for types that no frame has.
@@ -85,7 +85,7 @@ pub(super) fn append(out: &mut Vec<u8>, frame: &[u8], sequence: &mut Sequence) {
 }
 
 /// Reads one frame of a greeting. With it comes what a later version has put behind the value.
-pub(super) async fn read_greeting<T: DeserializeOwned>(
+pub(crate) async fn read_greeting<T: DeserializeOwned>(
     stream: &mut (impl AsyncRead + Unpin),
 ) -> std::io::Result<(T, Vec<u8>)> {
     let bytes = read_payload(stream, || GREETING_BYTES, &mut Sequence::of_greeting()).await?;
@@ -95,7 +95,7 @@ pub(super) async fn read_greeting<T: DeserializeOwned>(
 
 /// Reads the next frame of a connection that says something, and says how many bytes it took. How large it may be is
 /// asked when it comes. What is behind the value belongs to a later version, and is no matter.
-pub(super) async fn read<T: DeserializeOwned>(
+pub(crate) async fn read<T: DeserializeOwned>(
     stream: &mut (impl AsyncRead + Unpin),
     sequence: &mut Sequence,
     limit_bytes: impl Fn() -> usize,
@@ -153,13 +153,14 @@ fn undecoded(why: postcard::Error) -> std::io::Error {
     invalid(format!("a frame that does not decode: {why}"))
 }
 
-pub(super) fn invalid(why: impl Into<String>) -> std::io::Error {
+pub(crate) fn invalid(why: impl Into<String>) -> std::io::Error {
     std::io::Error::new(std::io::ErrorKind::InvalidData, why.into())
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{BEAT, FRAME_BYTES, PeerFrame, Sequence, append, encode, read};
+    use super::{BEAT, FRAME_BYTES, PeerFrame, append, encode, read};
+    use crate::peer::sequence::Sequence;
     use quickcheck::quickcheck;
     use replica::{Capabilities, Gossip};
 

@@ -83,7 +83,7 @@ impl Waiting {
 }
 
 /// The end of a lane that frames are put in at.
-pub(super) struct LaneSender {
+pub(crate) struct LaneSender {
     lane: Lane,
     queue: Sender<Waiting>,
     queued_bytes: Arc<AtomicUsize>,
@@ -133,8 +133,8 @@ impl LaneSender {
 }
 
 /// The end of a lane that they are taken out at.
-pub(super) struct LaneQueue {
-    pub(super) lane: Lane,
+pub(crate) struct LaneQueue {
+    pub(crate) lane: Lane,
     queue: Receiver<Waiting>,
     queued_bytes: Arc<AtomicUsize>,
     is_up: Arc<AtomicBool>,
@@ -142,7 +142,7 @@ pub(super) struct LaneQueue {
 }
 
 /// A lane that is not connected yet.
-pub(super) fn lane(lane: Lane) -> (LaneSender, LaneQueue) {
+pub(crate) fn lane(lane: Lane) -> (LaneSender, LaneQueue) {
     let (sender, queue) = channel(QUEUE_FRAMES);
     let (queued_bytes, is_up) = (Arc::new(AtomicUsize::new(0)), Arc::new(AtomicBool::new(false)));
     let capabilities = Arc::new(AtomicU64::new(0));
@@ -158,7 +158,7 @@ pub(super) fn lane(lane: Lane) -> (LaneSender, LaneQueue) {
 
 impl LaneQueue {
     /// There is a connection now to a node that can do this, or none any more. What waited for one is out of date.
-    pub(super) fn set_up(&mut self, other: Option<Capabilities>) {
+    pub(crate) fn set_up(&mut self, other: Option<Capabilities>) {
         let capabilities = other.map_or(Capabilities::default(), |other| Capabilities::OURS.common(other));
         self.capabilities.store(capabilities.0, Ordering::Relaxed);
         while let Ok(frame) = self.queue.try_recv() {
@@ -168,13 +168,13 @@ impl LaneQueue {
     }
 
     /// Does nobody put anything in any more?
-    pub(super) fn is_closed(&self) -> bool {
+    pub(crate) fn is_closed(&self) -> bool {
         self.queue.is_closed()
     }
 
     /// Writes what is put in, as much at once as there is and the other end has room for, until nobody puts anything in
     /// any more, or the other end is gone.
-    pub(super) async fn pump(
+    pub(crate) async fn pump(
         &mut self,
         mut stream: impl AsyncRead + AsyncWrite + Unpin,
         sequence: Sequence,

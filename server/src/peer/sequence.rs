@@ -11,7 +11,7 @@ use crate::peer::transit::Transit;
 
 /// Where a connection stands; the end that writes and the one that reads count alike.
 #[derive(Debug)]
-pub(super) struct Sequence {
+pub(crate) struct Sequence {
     /// Of this connection only, chosen by the end that listens; nothing if the other end does not number frames.
     salt: Option<u64>,
     next: u64,
@@ -22,7 +22,7 @@ pub(super) struct Sequence {
 
 impl Sequence {
     /// Of a connection to a node that can do this.
-    pub(super) fn new(salt: u64, theirs: Capabilities) -> Self {
+    pub(crate) fn new(salt: u64, theirs: Capabilities) -> Self {
         let salt = theirs.has(Capabilities::NUMBERED_FRAMES).then_some(salt);
         let transit = theirs.has(Capabilities::TIMED).then(|| Transit::new(Instant::now()));
         Self { salt, next: 0, is_watched: theirs.has(Capabilities::WATCHED), transit }
@@ -34,12 +34,12 @@ impl Sequence {
     }
 
     /// Do both ends say that they are there, and have the heads of frames sums of their own?
-    pub(super) fn is_watched(&self) -> bool {
+    pub(crate) fn is_watched(&self) -> bool {
         self.is_watched
     }
 
     /// How long frames are on their way, if they say when they were sent.
-    pub(super) fn transit(&mut self) -> Option<&mut Transit> {
+    pub(crate) fn transit(&mut self) -> Option<&mut Transit> {
         self.transit.as_mut()
     }
 

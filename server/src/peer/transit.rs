@@ -24,7 +24,7 @@ pub(crate) struct HeldUp {
 
 /// What the end that reads knows of its connection.
 #[derive(Debug)]
-pub(super) struct Transit {
+pub(crate) struct Transit {
     began: Instant,
     window_began: Instant,
     /// In the window before this one, and in this one.
@@ -58,7 +58,7 @@ impl Transit {
     }
 
     /// What has become of the last frame.
-    pub(super) fn held_up(&self) -> HeldUp {
+    pub(crate) fn held_up(&self) -> HeldUp {
         HeldUp { time: Duration::from_millis(self.held_up_ms), is_given_up: self.longest_ms >= SILENCE_MS }
     }
 }

@@ -7,14 +7,15 @@
 //! it comes into: no dot of the old one is ever used again.
 
 use std::fs::File;
-use std::io::{BufReader, BufWriter, Read, Write as _};
+use std::io::Read;
+use std::io::{BufReader, BufWriter, Write as _};
 use std::path::{Path, PathBuf};
 
 use clap::Args;
 use redis_protocol::resp2::decode::decode;
 
 use crate::error::Error;
-use crate::files;
+use crate::os::files;
 use crate::tools::client::{Client, ServerOptions, Words, bytes, encode, items, number, words};
 use crate::tools::copy::{KEYS_DONE, Outcome, Present, SEND_BYTES, Sink, ToServer, copy, key_of};
 use crate::tools::import::note_other_sources;

@@ -20,7 +20,7 @@ use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
 
 use crate::error::Error;
-use crate::tls::Duplex;
+use crate::net::tls::Duplex;
 use crate::tools::client::{Address, Client, ServerOptions, Words, encode, words};
 use crate::tools::progress::bar;
 use crate::tools::table::{Table, say};

@@ -13,7 +13,7 @@ use rustls::pki_types::ServerName;
 use rustls::{ClientConfig, ClientConnection, StreamOwned};
 
 use crate::error::Error;
-use crate::place::with_host;
+use crate::net::address::with_host;
 use crate::tools::tls::Trust;
 
 /// How long a server may take for one answer.

@@ -5,7 +5,7 @@ use std::fmt::Write as _;
 
 use clap::Args;
 
-use crate::command::BEHIND_EVENTS;
+use crate::command::dot::anti_entropy::BEHIND_EVENTS;
 use crate::error::Error;
 use crate::tools::client::{ServerOptions, items, named, number, text, words};
 use crate::tools::table::{Table, say};

@@ -8,7 +8,7 @@ use rustls::ClientConfig;
 use rustls::pki_types::ServerName;
 
 use crate::error::Error;
-use crate::tls;
+use crate::net::tls;
 
 /// Whom a tool believes, and who it says it is.
 #[derive(Args, Clone, Debug, Default, PartialEq, Eq)]

@@ -13,7 +13,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::core::coordinate::{Awaited, Parked, Pending, in_time_left};
+use crate::core::coordinate::route::in_time_left;
+use crate::core::coordinate::{Awaited, Parked, Pending};
 use crate::core::{Core, LAST_WORDS_MS, Origin, Step};
 use crate::id::{NodeId, PartitionId};
 use crate::layout::View;

@@ -6,15 +6,16 @@ use std::sync::Arc;
 
 use crdt::rules::number;
 
+use crate::context::Context;
 use crate::core::coordinate::session::Bringing;
 use crate::core::coordinate::{Awaited, Pending, Share, Task};
 use crate::core::{Core, Now, Step, Until};
-use crate::id::{Actor, Context, Dot, NodeId, PartitionId};
+use crate::id::{Actor, Dot, NodeId, PartitionId};
 use crate::message::{KeyState, Ticket};
+use crate::model::place::{CellId, CellKind};
 use crate::operation::{Answer, ByteString, Failure, Found, Operation, Read, Request, Tells};
+use crate::partition::procedure::Procedures;
 use crate::partition::{KeyView, Moment, Partition};
-use crate::place::{CellId, CellKind};
-use crate::procedure::Procedures;
 use crate::quorum::{Holder, Medium, Need, Part, Receipt, Verdict};
 use crate::record::CellState;
 use crate::store::{Edits, Store, StoreError, Txn};

@@ -4,16 +4,17 @@ use std::sync::Arc;
 
 use replica::{ByteString, Keys};
 
-use super::interpreter::{functions_of, header, is_plain_name};
-use super::{GROUP, KEYS, call_script};
-use crate::command::refusal::Done;
-use crate::command::{Arguments, Command, NO_KEYS, here};
-use crate::functions::{Function, Library, name_of};
-use crate::gather::Step;
+use crate::command::scripting::interpreter::{functions_of, header, is_plain_name};
+use crate::command::scripting::{GROUP, KEYS, call_script};
+use crate::command::{Command, NO_KEYS, here};
 use crate::glob;
+use crate::keyspace::functions::{Function, Library, name_of};
 use crate::node::Node;
+use crate::request::arguments::Arguments;
+use crate::request::error::Done;
+use crate::request::session::Session;
 use crate::resp::Reply;
-use crate::session::Session;
+use crate::runtime::gather::Step;
 
 const FCALL: &[&str] = &["write", "denyoom", "noscript"];
 

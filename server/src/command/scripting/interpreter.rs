@@ -9,18 +9,21 @@ use std::time::Duration;
 use mlua::{Lua, LuaOptions, StdLib, Table, Value, Variadic};
 use replica::{ByteString, Failure, Keys};
 
-use super::libraries;
-use super::limits::{self, MEMORY_BYTES, Stop};
-use super::patterns::{self, Capture, Stopped};
-use super::values::{Budget, from_lua, to_lua};
 use crate::acl::User;
-use crate::command::permits::check_in_script;
-use crate::command::server::{REDIS_VERSION, REDIS_VERSION_NUMBER};
-use crate::command::{Arguments, NO_KEYS, carry_out, check_value, find, monitor};
-use crate::functions::Function;
+use crate::command::admin::monitor;
+use crate::command::admin::server::{REDIS_VERSION, REDIS_VERSION_NUMBER};
+use crate::command::authorize::check_in_script;
+use crate::command::requests::check_value;
+use crate::command::scripting::libraries;
+use crate::command::scripting::limits::{self, MEMORY_BYTES, Stop};
+use crate::command::scripting::patterns::{self, Capture, Stopped};
+use crate::command::scripting::values::{Budget, from_lua, to_lua};
+use crate::command::{NO_KEYS, carry_out, find};
+use crate::keyspace::functions::Function;
+use crate::keyspace::scripts::sha1_hex;
 use crate::node::Node;
+use crate::request::arguments::Arguments;
 use crate::resp::{DoubleText, Protocol, Reply};
-use crate::scripts::sha1_hex;
 
 /// How many results a function of the server gives: each crosses between Lua and the server in a slot of its own.
 pub(super) const UNPACKED: i64 = 4_096;

@@ -6,11 +6,11 @@
 use redis_protocol::resp2::types::OwnedFrame;
 use replica::CellKind;
 
-use super::{Outcome, Sink, groups};
-use crate::command::kind_named;
+use crate::command::dot::export::kind_named;
 use crate::error::Error;
-use crate::stream::{self, EntryId};
+use crate::keyspace::stream::{self, EntryId};
 use crate::tools::client::{Client, Words, bytes, items, named, number, words};
+use crate::tools::copy::{Outcome, Sink, groups};
 
 /// The most siblings that one `DOT.SET` takes.
 const SET_SIBLINGS: usize = 4_096;

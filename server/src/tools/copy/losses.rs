@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use crate::error::Error;
-use crate::logs::{one_line, say_last};
+use crate::os::logging::{one_line, say_last};
 
 /// How many names are shown for each kind of loss.
 const SHOWN_NAMES: usize = 10;

@@ -5,12 +5,12 @@ use std::collections::HashSet;
 
 use redis_protocol::resp2::types::OwnedFrame;
 
-use super::{Losses, Outcome, PART_BYTES, Sink, cells, groups, shown};
-use crate::command::is_redis_sketch;
+use crate::command::data::hyperloglog::is_redis_sketch;
 use crate::error::Error;
+use crate::keyspace::stream::EntryId;
 use crate::node::wall_ms;
-use crate::stream::EntryId;
 use crate::tools::client::{Client, Words, bytes, items, named, number, text, words};
+use crate::tools::copy::{Losses, Outcome, PART_BYTES, Sink, cells, groups, shown};
 
 /// How many members, fields, elements or entries are read, and written, together.
 const PAGE_ITEMS: &[u8] = b"1000";

@@ -1,0 +1,177 @@
+//! How the live dots of a stored cell become what a client sees.
+//!
+//! Everything here is a function of the live dots alone, so every replica with the same dots gives the same
+//! answer.
+
+use std::borrow::Cow;
+use std::cmp::Reverse;
+
+use causal::{Actor, Dot, DotFun};
+
+use crate::cell::rules::Label;
+use crate::cell::rules::number::{self, Increments};
+use crate::{Content, Entry, Hlc, Tallies};
+
+/// The live dots of one cell.
+pub type Cell<A> = DotFun<A, Entry<A>>;
+
+/// One of the concurrent values of a cell.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Sibling<'a, A> {
+    /// The value.
+    pub value: Cow<'a, [u8]>,
+    /// The write it came from (of several equal ones, the winner's).
+    pub dot: &'a Dot<A>,
+    /// When it was written.
+    pub at: Hlc,
+}
+
+/// Does the cell show anything? (A member is in its set, a field in its hash, a string exists.)
+#[must_use]
+pub fn is_present<A>(cell: &Cell<A>) -> bool
+where
+    A: Actor,
+{
+    cell.iter().any(|(_, entry)| !matches!(entry.content, Content::Reset { .. }))
+}
+
+/// The view of a cell as a counter.
+#[must_use]
+pub fn tallies<A: Actor>(cell: &Cell<A>) -> Tallies<A> {
+    let live = cell.iter().filter_map(|(dot, entry)| match &entry.content {
+        Content::Tally(tally) => Some((dot, tally)),
+        _ => None,
+    });
+    Tallies::new(live, cell.iter().flat_map(|(_, entry)| entry.content.seen()))
+}
+
+/// The concurrent values, the deterministic winner first. Equal values are shown once. O(n log n).
+///
+/// The later value wins: by clock, then by dot. One labelled [`Label::Greatest`] or [`Label::Least`] comes last if another
+/// with its label beats it. Increments add to every [base](number::is_base), and without one they are a value of their own.
+/// A [blind](Label::Blind) value stands before what was last written or incremented earlier than it.
+#[must_use]
+pub fn siblings<A: Actor>(cell: &Cell<A>) -> Vec<Sibling<'_, A>> {
+    let sibling = |(dot, entry)| Some(Sibling { value: Cow::Borrowed(number::value(dot, entry)?), dot, at: entry.at });
+    let mut found: Vec<Sibling<'_, A>> = cell.iter().filter_map(sibling).collect();
+    if found.len() == cell.len() && found.len() < 2 {
+        return found;
+    }
+    let has = |sibling: &Sibling<'_, A>, label: Label<A>| {
+        cell.get(sibling.dot).is_some_and(|it| label.is_on(sibling.dot, it))
+    };
+    let numbers =
+        |label: Label<A>| found.iter().filter(move |it| has(it, label.clone())).filter_map(|it| parse_float(&it.value));
+    let (greatest, least) = (numbers(Label::Greatest).reduce(f64::max), numbers(Label::Least).reduce(f64::min));
+    let is_beaten = |it: &Sibling<'_, A>| {
+        (has(it, Label::Greatest) && parse_float(&it.value) < greatest)
+            || (has(it, Label::Least) && parse_float(&it.value) > least)
+    };
+    found.sort_by_cached_key(|it| (is_beaten(it), Reverse((it.at, it.dot))));
+    let (blind, sighted): (Vec<_>, Vec<_>) = found.into_iter().partition(|it| has(it, Label::Blind));
+    let (mut all, mut blind) = (Vec::with_capacity(cell.len()), blind.into_iter().peekable());
+    for (changed_at, sibling) in counted(cell, sighted) {
+        all.extend(std::iter::from_fn(|| blind.next_if(|blind| blind.at > changed_at)));
+        all.push(sibling);
+    }
+    all.extend(blind);
+    drop_repeated(&mut all);
+    all
+}
+
+/// Adds the cell's increments to its values. Gives each with the time of its last change.
+fn counted<'c, A: Actor>(cell: &'c Cell<A>, values: Vec<Sibling<'c, A>>) -> Vec<(Hlc, Sibling<'c, A>)> {
+    let mut values: Vec<_> = values.into_iter().map(|value| (value.at, value)).collect();
+    let increments = cell.iter().filter(|(dot, entry)| number::is_increment(dot, entry));
+    let Some((at, dot)) = increments.map(|(dot, entry)| (entry.at, dot)).max() else { return values };
+    let (increments, mut has_base) = (Increments::of(cell), false);
+    for (changed_at, base) in values.iter_mut().filter(|(_, it)| number::parse(&it.value).is_some()) {
+        (*changed_at, base.value, has_base) = (at.max(base.at), Cow::Owned(increments.added_to(&base.value)), true);
+    }
+    if !has_base {
+        values.push((at, Sibling { value: Cow::Owned(increments.added_to(b"0")), dot, at }));
+    }
+    values
+}
+
+fn parse_float(text: &[u8]) -> Option<f64> {
+    std::str::from_utf8(text).ok()?.parse().ok()
+}
+
+/// Keeps the first of each value. O(n log n): whoever may write can make as many siblings as he likes.
+fn drop_repeated<A>(siblings: &mut Vec<Sibling<'_, A>>) {
+    if siblings.len() < 2 {
+        return;
+    }
+    let mut places: Vec<usize> = (0..siblings.len()).collect();
+    places.sort_by_key(|place| (&siblings[*place].value, *place));
+    let mut is_first = vec![true; siblings.len()];
+    for two in places.windows(2).filter(|two| siblings[two[0]].value == siblings[two[1]].value) {
+        is_first[two[1]] = false;
+    }
+    let mut is_first = is_first.into_iter();
+    siblings.retain(|_| is_first.next().unwrap_or(true));
+}
+
+/// What a plain read shows: the winner among the siblings.
+#[must_use]
+pub fn winner<A: Actor>(cell: &Cell<A>) -> Option<Cow<'_, [u8]>> {
+    if let Some((_, Entry { content: Content::Value { bytes, .. }, .. })) = only(cell) {
+        return Some(Cow::Borrowed(bytes));
+    }
+    siblings(cell).into_iter().next().map(|sibling| sibling.value)
+}
+
+/// What a plain read shows, as a number: in any form that Rust reads, an infinity and `NaN` among them. Nothing if it
+/// is none.
+///
+/// ```
+/// # use crdt::{Content, Entry, Hlc, causal::Dot, reading};
+/// let mut cell = reading::Cell::<&str>::default();
+/// assert_eq!(reading::number(&cell), None);
+/// let content = Content::Value { bytes: b"2.5".to_vec(), seen: Vec::new() };
+/// cell.insert(Dot::new("a", 1), Entry { at: Hlc::default(), content });
+/// assert_eq!(reading::number(&cell), Some(2.5));
+/// ```
+#[must_use]
+pub fn number<A: Actor>(cell: &Cell<A>) -> Option<f64> {
+    let text = winner(cell)?;
+    match parse_integer(&text) {
+        Some(integer) => Some(integer as f64),
+        None => parse_float(&text),
+    }
+}
+
+fn only<A: Actor>(cell: &Cell<A>) -> Option<(&Dot<A>, &Entry<A>)> {
+    let mut live = cell.iter();
+    live.next().filter(|_| live.len() == 0)
+}
+
+/// The greatest clock reading in the cell.
+#[must_use]
+pub fn latest<A: Actor>(cell: &Cell<A>) -> Hlc {
+    cell.iter().map(|(_, entry)| entry.at).max().unwrap_or_default()
+}
+
+/// A decimal `i64` in the one form integers are written in: no sign but a minus, no leading zeros, no blanks.
+#[must_use]
+pub fn parse_integer(bytes: &[u8]) -> Option<i64> {
+    let text = std::str::from_utf8(bytes).ok()?;
+    let digits = text.strip_prefix('-').unwrap_or(text);
+    let canonical = digits.bytes().all(|b| b.is_ascii_digit()) && (!digits.starts_with('0') || text == "0");
+    if canonical { text.parse().ok() } else { None }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::parse_integer;
+
+    #[test]
+    fn only_the_canonical_form_of_an_integer_is_one() {
+        assert_eq!(parse_integer(b"-9223372036854775808"), Some(i64::MIN));
+        assert_eq!(parse_integer(b"0"), Some(0));
+        for not in ["", "-", "+1", "01", "-0", " 1", "1 ", "9223372036854775808", "1.0"] {
+            assert_eq!(parse_integer(not.as_bytes()), None, "{not:?}");
+        }
+    }
+}

@@ -1,0 +1,170 @@
+//! Expiry: which entries of a key have expired, by the live entries of its TTL cell.
+//!
+//! Each value of a string has a TTL of its own. All else in a key shares one, which ends what was written before the expiry
+//! time. Of concurrent TTLs the longest holds, and [`NEVER`] beats all. An entry without a label, which an earlier release
+//! wrote, is the TTL of the key and of every value that has none.
+
+use causal::{Actor, Dot};
+
+use crate::cell::rules::reading::{self, Cell};
+use crate::cell::rules::{Label, number};
+use crate::{Content, Entry, Hlc};
+
+/// The text of a TTL cell after `PERSIST`.
+pub const NEVER: &[u8] = b"never";
+
+/// The time that stands for [`NEVER`]: the longest.
+const NEVER_MS: u64 = u64::MAX;
+
+/// An expiry time in milliseconds since 1970, and the time of the last entry that says so. The greater one holds.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct Limit {
+    ms: u64,
+    written: Hlc,
+}
+
+impl Limit {
+    /// It ends what was written before this. That includes all its writer had seen, however far ahead the clock ran.
+    fn cutoff(self) -> Hlc {
+        Hlc(self.ms.saturating_mul(1 << 16).max(self.written.0.saturating_add(1)))
+    }
+
+    fn finite_ms(self) -> Option<u64> {
+        Some(self.ms).filter(|ms| *ms != NEVER_MS)
+    }
+}
+
+/// The TTLs of one key.
+#[derive(Clone, Debug)]
+pub struct Ttls<A> {
+    /// By dot, with one time for each.
+    values: Vec<(Dot<A>, u64)>,
+    key: Option<Limit>,
+    unlabelled: Option<Limit>,
+    /// The greatest [`Label::Expired`], and when the last of them was written.
+    expired: Option<(Hlc, Hlc)>,
+}
+
+impl<A: Actor> Ttls<A> {
+    /// Reads a key's TTL cell.
+    #[must_use]
+    pub fn of(cell: &Cell<A>) -> Self {
+        let (mut ttls, mut kept) = (Self { values: Vec::new(), key: None, unlabelled: None, expired: None }, None);
+        for (dot, entry) in cell.iter() {
+            let limit = number::value(dot, entry).map(|text| {
+                let ms = reading::parse_integer(text).map_or(NEVER_MS, |ms| u64::try_from(ms).unwrap_or(0));
+                Limit { ms, written: entry.at }
+            });
+            if Label::all(dot, entry).next().is_none() {
+                (ttls.unlabelled, ttls.key) = (ttls.unlabelled.max(limit), ttls.key.max(limit));
+            }
+            for label in Label::all(dot, entry) {
+                match label {
+                    Label::ValueTtl(value) => ttls.values.extend(limit.map(|limit| (value, limit.ms))),
+                    Label::KeyTtl => ttls.key = ttls.key.max(limit),
+                    Label::KeptTtl => kept = kept.max(limit),
+                    Label::Expired(before) => {
+                        let (known, written) = ttls.expired.unwrap_or_default();
+                        ttls.expired = Some((known.max(before), written.max(entry.at)));
+                    }
+                    _ => {}
+                }
+            }
+        }
+        ttls.key = ttls.key.or(kept);
+        ttls.values.sort_by(|x, y| x.0.cmp(&y.0).then(y.1.cmp(&x.1)));
+        ttls.values.dedup_by(|shorter, longest| shorter.0 == longest.0);
+        ttls
+    }
+
+    /// When all of the key but the values of a string expires.
+    #[must_use]
+    pub fn key_ms(&self) -> Option<u64> {
+        self.key?.finite_ms()
+    }
+
+    /// When a value of a string expires.
+    #[must_use]
+    pub fn value_ms(&self, dot: &Dot<A>, entry: &Entry<A>) -> Option<u64> {
+        let of =
+            |dot: &Dot<A>| self.values.binary_search_by(|(value, _)| value.cmp(dot)).ok().map(|at| self.values[at].1);
+        match of(dot).max(Label::origin(dot, entry).as_ref().and_then(of)) {
+            Some(ms) => Some(ms).filter(|ms| *ms != NEVER_MS),
+            None => self.unlabelled.filter(|limit| entry.at < limit.cutoff())?.finite_ms(),
+        }
+    }
+
+    /// When the sibling of a string expires that has this dot, be it a value or a counter's total.
+    #[must_use]
+    pub fn sibling_ms(&self, string: &Cell<A>, dot: &Dot<A>) -> Option<u64> {
+        match string.get(dot).filter(|entry| !number::is_increment(dot, entry)) {
+            Some(entry) => self.value_ms(dot, entry),
+            None => self.key_ms(),
+        }
+    }
+
+    /// The expiry time that a key shows: that of its string's winner, else its own. `string` has nothing expired in it.
+    #[must_use]
+    pub fn shown_ms(&self, string: &Cell<A>, now_ms: u64) -> Option<u64> {
+        let winner = reading::siblings(string).first().map(|winner| winner.dot);
+        winner.map_or(self.key_ms(), |dot| self.sibling_ms(string, dot)).filter(|ms| *ms > now_ms)
+    }
+
+    /// The time before which every entry has expired, except the values of a string.
+    #[must_use]
+    pub fn cutoff(&self, now_ms: u64) -> Hlc {
+        let passed = self.key.filter(|limit| limit.ms <= now_ms).map(Limit::cutoff);
+        passed.max(self.expired.map(|(before, _)| before)).unwrap_or_default()
+    }
+
+    fn times_ms(&self) -> impl Iterator<Item = u64> {
+        let shared = [self.key, self.unlabelled].into_iter().flatten().map(|limit| limit.ms);
+        self.values.iter().map(|(_, ms)| *ms).chain(shared).filter(|ms| *ms != NEVER_MS)
+    }
+
+    /// How many expiry times have passed. While this stays the same, nothing more expires.
+    #[must_use]
+    pub fn passed(&self, now_ms: u64) -> usize {
+        self.times_ms().filter(|ms| *ms <= now_ms).count() + usize::from(self.expired.is_some())
+    }
+
+    /// When the last [`Label::Expired`] was written.
+    #[must_use]
+    pub fn remembered_since_ms(&self) -> Option<u64> {
+        self.expired.map(|(_, written)| written.millis())
+    }
+
+    /// When there is first something to remove: what has expired, or the memory of it.
+    #[must_use]
+    pub fn due_ms(&self) -> Option<u64> {
+        self.times_ms().chain(self.remembered_since_ms()).min()
+    }
+
+    /// The dots of the entries that have expired in a cell of the key. `is_string`: it is the cell of a string.
+    #[must_use]
+    pub fn expired_in(&self, cell: &Cell<A>, is_string: bool, now_ms: u64) -> Vec<Dot<A>> {
+        let is_over = |dot: &Dot<A>, entry: &Entry<A>| self.value_ms(dot, entry).is_some_and(|ms| ms <= now_ms);
+        // Increments last as long as a value that they add to.
+        let has_base = is_string && cell.iter().any(|(dot, it)| number::is_base(dot, it) && !is_over(dot, it));
+        let cutoff = if has_base { Hlc::default() } else { self.cutoff(now_ms) };
+        let has_expired = |(dot, entry): &(&Dot<A>, &Entry<A>)| match entry.content {
+            Content::Reset { .. } => false,
+            _ if is_string && !number::is_increment(dot, entry) => is_over(dot, entry),
+            _ => entry.at < cutoff,
+        };
+        cell.iter().filter(has_expired).map(|(dot, _)| dot.clone()).collect()
+    }
+
+    /// Takes what has expired out of a cell, for a read. What an expired value had cancelled of a counter stays cancelled.
+    pub fn hide(&self, cell: &mut Cell<A>, is_string: bool, now_ms: u64) {
+        let expired = self.expired_in(cell, is_string, now_ms);
+        let reset = |dot: &Dot<A>| {
+            let entry = cell.get(dot)?;
+            let seen: Vec<_> = entry.content.seen().iter().filter(|seen| seen.mark.upto > 0).cloned().collect();
+            (!seen.is_empty()).then(|| (dot.clone(), Entry { at: entry.at, content: Content::Reset { seen } }))
+        };
+        let resets: Vec<_> = expired.iter().filter_map(reset).collect();
+        cell.retain(|dot, _| expired.binary_search(dot).is_err());
+        resets.into_iter().for_each(|(dot, reset)| cell.insert(dot, reset));
+    }
+}

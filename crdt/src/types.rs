@@ -1,0 +1,14 @@
+//! The data types: counters, registers, flags, sets, maps, logs and documents.
+
+pub(crate) mod boxed;
+pub(crate) mod counter;
+pub(crate) mod document;
+pub(crate) mod expiry;
+pub(crate) mod flag;
+pub(crate) mod hll;
+pub(crate) mod lattice;
+pub(crate) mod log;
+pub(crate) mod map;
+pub(crate) mod register;
+pub(crate) mod set;
+pub(crate) mod zset;

@@ -1,0 +1,92 @@
+//! What was passed on to a node that is gone before it has answered.
+//!
+//! A read is asked of the next owner. Of a write nobody knows whether that node has carried it out: it goes to the next one
+//! only if it leaves the same when it is done twice, and as far as [`Repeats`] allows.
+
+use crate::core::coordinate::route::in_time_left;
+use crate::core::coordinate::write::COUNTED_BYTES;
+use crate::core::coordinate::{Awaited, Parked, Pending};
+use crate::core::{Action, Core, Origin, Repeats, Step};
+use crate::id::{NodeId, PartitionId};
+use crate::message::Ticket;
+use crate::operation::{Answer, Failure, Operation, Request, Write};
+
+impl Core {
+    /// When a write that is passed on now goes to a second node.
+    pub(super) fn repeats(&self, origin: Origin, request: &Request) -> Repeats {
+        let (Origin::Client(_), Operation::Write(write)) = (origin, &request.operation) else { return Repeats::Never };
+        let may = match (self.settings.repeats_writes, write) {
+            (Repeats::Never, _) => false,
+            // A long delta may be on that node's disk before it has left.
+            (Repeats::IfEnded, _) if write.size_bytes() as u64 >= COUNTED_BYTES => false,
+            (_, Write::Call(call)) => self.procedures.may_be_repeated(&call.0),
+            _ => write.may_be_repeated(),
+        };
+        if may { self.settings.repeats_writes } else { Repeats::Never }
+    }
+
+    /// The process of a node has ended. Nothing waits for its last words any more, but in partitions where it may have
+    /// answered a write that cannot be repeated.
+    pub(in crate::core) fn on_ended(&mut self, step: &mut Step<'_>, node: NodeId) {
+        for pending in self.pending.values_mut() {
+            if let Awaited::Forwarded { to, write, if_ended: if_ended @ Some(_), .. } = &mut pending.what
+                && *to == node
+            {
+                *write = if_ended.take();
+            }
+        }
+        let in_doubt = self.partitions_in_doubt();
+        for pending in self.pending.values_mut().filter(|pending| !in_doubt.contains(&pending.partition)) {
+            if let Awaited::Forwarded { last_words_ms: Some(until_ms), .. } = &mut pending.what {
+                *until_ms = step.now.mono_ms;
+            }
+        }
+        self.expire(step);
+    }
+
+    /// A write that was passed on has been carried out.
+    pub(super) fn note_carried_out(&mut self, partition: PartitionId, ticket: Ticket) {
+        let last = &mut self.last_write_carried_out[usize::from(partition.number())];
+        *last = ticket.max(*last);
+    }
+
+    /// What was passed on in vain and may be asked of another, in what is left of its time. The rest is answered.
+    pub(super) fn repeat_or_give_up(
+        &mut self,
+        step: &mut Step<'_>,
+        ticket: Ticket,
+        mut pending: Pending,
+    ) -> Option<Parked> {
+        let Pending { origin, deadline_ms, partition, .. } = pending;
+        if let Awaited::Forwarded { write, .. } = &mut pending.what {
+            // Answers do not come in the order of the writes: done again, it could undo a later one.
+            write.take_if(|_| ticket < self.last_write_carried_out[usize::from(partition.number())]);
+        }
+        match pending.what {
+            Awaited::Forwarded { read: Some(request), .. } | Awaited::Forwarded { write: Some(request), .. } => {
+                let request = in_time_left(step, *request, deadline_ms);
+                if let (Origin::Client(id), Operation::Write(_)) = (origin, &request.operation) {
+                    self.repeated.insert(id);
+                }
+                let deadline_ms = step.now.mono_ms.saturating_add(self.timeout_ms(&request));
+                Some(Parked { origin, request, deadline_ms })
+            }
+            _ => {
+                self.give_up(step, pending);
+                None
+            }
+        }
+    }
+
+    /// Of a write that was passed on twice nobody can say that nothing was changed.
+    pub(in crate::core) fn doubt_repeated(&mut self, actions: &mut [Action]) {
+        for action in actions {
+            if let Action::Answer(id, answer) = action
+                && self.repeated.remove(id)
+                && let Answer::Failed(Failure::NoQuorum { may_take_effect, .. }) = answer
+            {
+                *may_take_effect = true;
+            }
+        }
+    }
+}

@@ -1,0 +1,135 @@
+//! Who the numbers in a partition's records are, where the records that say so are lost.
+//!
+//! All other records may be whole then, and nobody could read them. Where nobody else has the partition, it is no matter
+//! what its writers are called, as long as each has a name of its own that stands where the lost one stood in their order.
+
+use std::collections::BTreeMap;
+use std::ops::ControlFlow;
+
+use crate::id::{Actor, Incarnation, PartitionId};
+use crate::pack::{Names, key};
+use crate::record;
+use crate::store::{Store, StoreError};
+
+/// So many are made up behind the last that is known: whatever number a record names, nobody else is to get it.
+const MORE: u32 = 64;
+
+/// The records that introduce those anew whom a partition of a lone node has lost: runs of this node, before this one.
+/// Nothing if that does not make it readable.
+///
+/// # Errors
+/// [`StoreError`] if the store cannot be read.
+pub fn introduce_anew(
+    partition: PartitionId,
+    me: Actor,
+    store: &dyn Store,
+) -> Result<BTreeMap<Vec<u8>, Vec<u8>>, StoreError> {
+    let (prefix, mut known) = (record::names(partition), BTreeMap::new());
+    store.scan(&prefix, &prefix, &mut |path, actor| {
+        if let (Some(number), Ok(actor)) = (path.last_chunk().copied().map(u32::from_be_bytes), record::decode(actor)) {
+            known.insert(number, actor);
+        }
+        ControlFlow::Continue(())
+    })?;
+    let Some(meta) = store.get(&record::meta(partition))? else { return Ok(BTreeMap::new()) };
+    let count = known.last_key_value().map_or(0, |(number, _)| number.saturating_add(1)).saturating_add(MORE);
+    let lost = (0..count).filter(|number| !known.contains_key(number));
+    for first_of_all in std::iter::once(None).chain(lost.map(Some)) {
+        let Some(actors) = with_runs_between(&known, count, me, first_of_all) else { continue };
+        let names = Names::known(actors);
+        // What this run and those after it will write nobody has seen.
+        if key::unpack_meta(&meta, &names).is_ok_and(|meta| !meta.clock.reaches(&me) && !meta.residual.reaches(&me)) {
+            let all = names.actors().iter().zip(0..).filter(|(_, number)| !known.contains_key(number));
+            return Ok(all.map(|(actor, number)| (record::name(partition, number), record::encode(actor))).collect());
+        }
+    }
+    Ok(BTreeMap::new())
+}
+
+/// So many actors, those that are not known being runs between the others; nothing if there is no room. A clock that counts
+/// all before some run as seen has a number for the node before its first run: that may be one of those that are lost.
+fn with_runs_between(
+    known: &BTreeMap<u32, Actor>,
+    count: u32,
+    me: Actor,
+    first_of_all: Option<u32>,
+) -> Option<Vec<Actor>> {
+    let before_all = Actor { incarnation: Incarnation(0), ..me };
+    let (mut actors, mut later) = (Vec::new(), me.incarnation.0);
+    for number in (0..count).rev() {
+        let actor = match known.get(&number) {
+            Some(actor) => *actor,
+            None if first_of_all == Some(number) => before_all,
+            None => Actor { incarnation: Incarnation(later.checked_sub(1)?), ..me },
+        };
+        if actor.node == me.node && actor != before_all {
+            if actor.incarnation.0 >= later {
+                return None;
+            }
+            later = actor.incarnation.0;
+        }
+        actors.push(actor);
+    }
+    actors.reverse();
+    Some(actors)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::context::Context;
+    use crate::id::{Dot, NodeId};
+    use crate::record::Meta;
+    use crate::store::{Batch, BatchSeq, Edits, MemoryStore};
+    use uuid::Uuid;
+
+    fn run(node: u128, run: u32) -> Actor {
+        Actor { node: NodeId(Uuid::from_u128(node)), incarnation: Incarnation(run) }
+    }
+
+    fn apply(store: &mut MemoryStore, edits: Edits) {
+        store.apply(&Batch { seq: BatchSeq(1), edits });
+    }
+
+    #[test]
+    fn lost_names_are_runs_between_those_that_are_known() {
+        let known = BTreeMap::from([(1, run(1, 50)), (2, run(7, 3)), (4, run(1, 60))]);
+        let all = with_runs_between(&known, 6, run(1, 90), None).unwrap();
+        assert_eq!(all, [run(1, 49), run(1, 50), run(7, 3), run(1, 59), run(1, 60), run(1, 89)]);
+        assert_eq!(with_runs_between(&known, 4, run(1, 90), Some(0)).unwrap()[0], run(1, 0));
+        assert_eq!(with_runs_between(&known, 5, run(1, 60), None), None, "this run is later than all");
+        let close = BTreeMap::from([(0, run(1, 50)), (2, run(1, 51))]);
+        assert_eq!(with_runs_between(&close, 3, run(1, 90), None), None);
+    }
+
+    /// A clock that counts what was before a run as seen says so from the node's beginning on.
+    #[test]
+    fn a_clock_whose_names_are_lost_never_reaches_what_is_yet_to_come() {
+        let (partition, me) = (PartitionId::new(7).unwrap(), run(1, 20_000));
+        for (is_filled, lost) in [(false, 0..2), (false, 1..2), (true, 0..3), (true, 2..3), (true, 0..1)] {
+            let mut clock: Context = (1..9).map(|counter| Dot { actor: run(1, 10_000), counter }).collect();
+            let (mut names, mut store) = (Names::known(vec![run(1, 9_000), run(1, 10_000)]), MemoryStore::default());
+            if is_filled {
+                clock.fill(&run(1, 10_000));
+            }
+            let meta = Meta { clock, ..Meta::default() };
+            let packed = key::pack_meta(&meta, &mut names);
+            let kept = names.actors().iter().zip(0..).filter(|(_, number)| !lost.contains(number));
+            let kept = kept.map(|(actor, number)| (record::name(partition, number), Some(record::encode(actor))));
+            apply(&mut store, kept.chain([(record::meta(partition), Some(packed.clone()))]).collect());
+            let anew = introduce_anew(partition, me, &store).unwrap();
+            assert!(!anew.is_empty(), "{is_filled} {lost:?}");
+            apply(&mut store, anew.into_iter().map(|(key, name)| (key, Some(name))).collect());
+            let mut actors = Vec::new();
+            let table = record::names(partition);
+            store
+                .scan(&table, &table, &mut |_, actor| {
+                    actors.push(record::decode(actor).unwrap());
+                    ControlFlow::Continue(())
+                })
+                .unwrap();
+            let clock = key::unpack_meta(&packed, &Names::known(actors)).unwrap().clock;
+            assert!(!clock.reaches(&me) && !clock.is_empty(), "{is_filled} {lost:?}: {clock:?}");
+        }
+    }
+}

@@ -1,0 +1,109 @@
+//! What must hold, one file for each invariant.
+//!
+//! Some are held against every answer and every word between nodes, as they come; the others against what the nodes
+//! have once everything has healed and come to rest.
+
+mod converged;
+mod counted;
+mod dots;
+mod layouts;
+mod lost;
+mod majorities;
+mod receipts;
+mod returned;
+mod sessions;
+mod siblings;
+
+pub(super) use majorities::Majorities;
+pub use sessions::Session;
+
+use std::collections::BTreeMap;
+
+use crate::sim::{Oracle, World, partition};
+use crate::{CellId, CellState, Change, Contents, Context, Dot, Entry};
+
+/// A cell at one owner at the end of a run, and what must be live in it.
+struct AtRest<'a> {
+    oracle: &'a Oracle,
+    place: &'a (Vec<u8>, CellId),
+    /// The events that have reached the owners.
+    known: &'a Context,
+    expected: &'a BTreeMap<Dot, Entry>,
+    state: &'a CellState,
+}
+
+impl World<'_> {
+    /// What is wrong at the end, if anything is.
+    pub(super) fn verdict(&mut self) -> Option<String> {
+        let contents = match self.contents_of_owners() {
+            Ok(contents) => contents,
+            Err(what) => return Some(what),
+        };
+        self.oracle.judge(&contents).or_else(|| self.clients.judge(&contents))
+    }
+
+    fn contents_of_owners(&self) -> Result<Vec<Contents>, String> {
+        let owners = self.owners_at_rest()?;
+        self.check_rest(&owners)?;
+        Ok(owners.into_iter().map(|n| self.contents(n)).collect())
+    }
+
+    pub(super) fn contents(&self, n: usize) -> Contents {
+        let node = &self.nodes[n];
+        let contents = node.running.as_ref().map(|(core, _)| core.contents(partition(), &node.disk.visible));
+        contents.and_then(Result::ok).unwrap_or_default()
+    }
+}
+
+impl Oracle {
+    /// A client was shown this.
+    pub fn shown(&mut self, cells: &[(CellId, CellState)]) {
+        self.check_written(cells);
+    }
+
+    /// Judges what the owners have after everything has healed and come to rest.
+    pub fn judge(&mut self, owners: &[Contents]) -> Option<String> {
+        if self.violation.is_none()
+            && let Err(what) = self.compare(owners)
+        {
+            self.violation = Some(what);
+        }
+        self.violation.clone()
+    }
+
+    fn compare(&self, owners: &[Contents]) -> Result<(), String> {
+        let Some(first) = owners.first() else { return Err("no owner is left".to_owned()) };
+        Self::check_clocks(owners)?;
+        let known = &first.clock.minus(&self.filled);
+        self.check_known(known)?;
+        for place in &self.places() {
+            let expected = &self.must_be_live(place, known);
+            for (index, owner) in owners.iter().enumerate() {
+                let state = &owner.cells.get(place).cloned().unwrap_or_default();
+                let cell = AtRest { oracle: self, place, known, expected, state };
+                let checks = [AtRest::check_lost, AtRest::check_returned, AtRest::check_counted, AtRest::check_cleared];
+                let wrong = checks.into_iter().try_for_each(|check| check(&cell));
+                wrong.map_err(|what| {
+                    format!("owner {index}: {what} in {} {:?}", String::from_utf8_lossy(&place.0), place.1)
+                })?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Exactly the writes that no other write which has reached the owners had seen.
+    fn must_be_live(&self, place: &(Vec<u8>, CellId), known: &Context) -> BTreeMap<Dot, Entry> {
+        let has_successor = |event: &Change| {
+            let later = self.events.values().filter(|other| known.contains(&other.dot) && other.dot != event.dot);
+            later.filter(|other| other.reaches(place)).any(|other| other.seen.contains(&event.dot))
+        };
+        let here = self.events.values().filter(|event| known.contains(&event.dot) && event.is_at(place));
+        let live = here.filter(|event| !has_successor(event));
+        live.filter_map(|event| Some((event.dot, event.entry.clone()?))).filter(|(_, entry)| !is_reset(entry)).collect()
+    }
+}
+
+/// How far a counter was reset is told as long as somebody may not know it; it is no value.
+fn is_reset(entry: &Entry) -> bool {
+    matches!(entry.content, crdt::Content::Reset { .. })
+}

@@ -1,0 +1,72 @@
+//! Owners converge: to equal clocks of one stretch per node, without tombstones, with nothing in their logs, and nobody
+//! else keeps anything.
+
+use std::collections::BTreeSet;
+use std::ops::ControlFlow;
+
+use crate::sim::checks::AtRest;
+use crate::sim::{Oracle, World};
+use crate::store::Store as _;
+use crate::{CellState, Contents, Context, NodeId};
+
+/// Is there one stretch for each node, however often it has started?
+fn is_short(clock: &Context) -> bool {
+    let nodes: BTreeSet<NodeId> = clock.stretches().map(|(first, _)| first.actor.node).collect();
+    clock.stretches().count() == nodes.len()
+}
+
+impl World<'_> {
+    pub(super) fn check_rest(&self, owners: &[usize]) -> Result<(), String> {
+        for n in 0..self.nodes.len() {
+            let (contents, logged) = (self.contents(n), self.log_entries(n));
+            if !owners.contains(&n) {
+                if contents != Contents::default() {
+                    return Err(format!("node {n} owns nothing any more and still holds {contents:?}"));
+                }
+            } else if logged > 0 {
+                return Err(format!("node {n} still logs {logged} events that everybody has"));
+            } else if !is_short(&contents.clock) && !self.plan.copies {
+                return Err(format!("a clock still tells earlier runs of nodes apart: {:?}", contents.clock));
+            }
+        }
+        Ok(())
+    }
+
+    pub(in crate::sim) fn log_entries(&self, n: usize) -> usize {
+        let mut entries = 0;
+        let counted = self.nodes[n].disk.visible.scan(b"L", b"L", &mut |_, _| {
+            entries += 1;
+            ControlFlow::Continue(())
+        });
+        counted.map_or(0, |()| entries)
+    }
+}
+
+impl Oracle {
+    pub(super) fn check_clocks(owners: &[Contents]) -> Result<(), String> {
+        let differs = |owner: &&(usize, &Contents)| owner.1.clock != owners[0].clock;
+        match owners.iter().enumerate().find(|owner| differs(&owner)) {
+            Some((index, owner)) => {
+                Err(format!("owner {index} has clock {:?}, owner 0 {:?}", owner.clock, owners[0].clock))
+            }
+            None => Ok(()),
+        }
+    }
+}
+
+impl AtRest<'_> {
+    /// Nothing is left of what was removed.
+    pub(super) fn check_cleared(&self) -> Result<(), String> {
+        // The run of a machine that was turned off for good may be later than any that others have heard of: it is
+        // never closed.
+        let residual = &self.state.residual;
+        let is_of_one_turned_off = self.oracle.has_given_up() && residual.dots().all(|dot| !self.known.contains(&dot));
+        if !residual.is_empty() && !is_of_one_turned_off {
+            return Err(format!("what was lost is remembered for ever: {residual:?}"));
+        }
+        if self.state.live.is_empty() && residual.is_empty() && *self.state != CellState::default() {
+            return Err(format!("nothing is left and it is still stored: {:?}", self.state));
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,59 @@
+//! A counter counts every increment that no reset has seen, once.
+
+use std::collections::BTreeMap;
+
+use crdt::{Content, Decimal, reading};
+
+use crate::sim::Oracle;
+use crate::sim::checks::AtRest;
+use crate::{Actor, CellId, Change, Context, Dot, Entry};
+
+impl AtRest<'_> {
+    pub(super) fn check_counted(&self) -> Result<(), String> {
+        let counted = reading::tallies(&self.state.live).value();
+        let must = self.oracle.increments(self.place, self.known);
+        if counted == must || self.oracle.left_over(self.place, self.known).next().is_some() {
+            return Ok(());
+        }
+        Err(format!("{counted} is counted, the increments that no reset has seen are {must}"))
+    }
+}
+
+impl Oracle {
+    /// The sum of the increments at a cell that no incorporated reset has seen.
+    fn increments(&self, place: &(Vec<u8>, CellId), known: &Context) -> Decimal {
+        let tallies = self.events.values().filter(|event| known.contains(&event.dot) && event.is_at(place));
+        let mut runs: BTreeMap<(Actor, u64), Vec<(u64, Decimal)>> = BTreeMap::new();
+        for event in tallies {
+            if let Some(Entry { content: Content::Tally(tally), .. }) = &event.entry {
+                runs.entry((event.dot.actor, tally.run)).or_default().push((event.dot.counter, tally.total));
+            }
+        }
+        let is_reset = |event: &&Change| {
+            let own = matches!(event.entry, Some(Entry { content: Content::Tally(_), .. }));
+            known.contains(&event.dot) && event.reaches(place) && !own
+        };
+        let resets: Vec<&Change> = self.events.values().filter(is_reset).collect();
+        runs.iter()
+            .map(|((actor, run), totals)| {
+                let first = Dot { actor: *actor, counter: *run };
+                let seen = |counter: &u64| {
+                    let dot = Dot { actor: *actor, counter: *counter };
+                    resets.iter().any(|reset| reset.seen.contains(&dot) || marks(reset, &first) >= Some(*counter))
+                };
+                let undone = totals.iter().filter(|(counter, _)| seen(counter)).map(|(_, total)| *total).next_back();
+                let total = totals.last().map_or(Decimal::default(), |(_, total)| *total);
+                total.checked_sub(undone.unwrap_or_default()).unwrap_or_default()
+            })
+            .fold(Decimal::default(), |sum, of_run| sum.checked_add(of_run).unwrap_or_default())
+    }
+}
+
+/// How far the event says to have seen this run of increments: what had removed them before it may be lost.
+fn marks(event: &Change, run: &Dot) -> Option<u64> {
+    let seen = match &event.entry.as_ref()?.content {
+        Content::Value { seen, .. } | Content::Reset { seen } => seen,
+        _ => return None,
+    };
+    seen.iter().filter(|seen| seen.run == *run).map(|seen| seen.mark.upto).max()
+}

@@ -1,0 +1,54 @@
+//! Layouts are legal: as many owners of each partition as there should be, on nodes that bear something, no more of
+//! them in one zone than must be; and in the end one layout is left, and its owners have everything.
+
+use std::collections::BTreeMap;
+
+use crate::sim::{World, partition};
+use crate::{Layout, NodeId, PartitionId, View};
+
+/// What is wrong with a layout by itself.
+fn flaw(layout: &Layout) -> Option<String> {
+    let wanted = usize::from(layout.replicas).min(layout.roles.len());
+    let zone = |node: &NodeId| layout.roles.get(node).map(|role| role.zone.as_str());
+    let mut sizes: BTreeMap<_, usize> = BTreeMap::new();
+    layout.roles.keys().for_each(|node| *sizes.entry(zone(node)).or_default() += 1);
+    let room = |most: usize| sizes.values().map(|size| most.min(*size)).sum::<usize>();
+    let most = (0..=wanted).find(|most| room(*most) >= wanted).unwrap_or(wanted);
+    PartitionId::all().find_map(|partition| {
+        let owners = layout.owners.of(partition);
+        let together = |node: &NodeId| owners.iter().filter(|other| zone(other) == zone(node)).count();
+        let is_twice = |node: &NodeId| owners.iter().filter(|other| *other == node).count() > 1;
+        let is_wrong = |node: &NodeId| zone(node).is_none() || is_twice(node) || together(node) > most;
+        (owners.len() != wanted || owners.iter().any(is_wrong))
+            .then(|| format!("{partition:?} is to be owned by {owners:?}, of {:?}", layout.roles))
+    })
+}
+
+impl World<'_> {
+    /// A node sees the cluster so.
+    pub(in crate::sim) fn check_layouts(&mut self, view: &View) {
+        for (commit, layout) in view.members.layouts.iter() {
+            if self.layouts.insert(*commit) {
+                self.alarm = self.alarm.take().or_else(|| flaw(layout));
+            }
+        }
+    }
+
+    /// Those that own the partition once everything has healed.
+    pub(super) fn owners_at_rest(&self) -> Result<Vec<usize>, String> {
+        let Some((_, cluster)) = self.nodes.iter().find_map(|node| node.running.as_ref()) else {
+            return Err("after healing no node runs".to_owned());
+        };
+        let (replicas, members) = (cluster.view().replicas(partition()), &cluster.view().members);
+        let bearing = members.layouts.iter().map(|(_, layout)| layout.roles.len()).max();
+        let bearing = bearing.unwrap_or(self.nodes.iter().filter(|node| !node.is_off).count());
+        if !replicas.filling.is_empty() || replicas.serving.len() != bearing.min(members.replicas().into()) {
+            return Err(format!("after healing the owners are still {replicas:?}"));
+        }
+        if members.layouts.iter().len() > 1 {
+            return Err("after one more commit there are still several layouts".to_owned());
+        }
+        let owners = (0..self.nodes.len()).filter(|n| replicas.serving.contains(&self.nodes[*n].id));
+        self.differ_in_decisions().map_or_else(|| Ok(owners.collect()), Err)
+    }
+}

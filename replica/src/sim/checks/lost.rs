@@ -1,0 +1,34 @@
+//! No acknowledged write is lost: every owner has had it in the end, and has it still unless another write had seen it.
+//!
+//! What was on the disk of a machine that is turned off for good, and nowhere else, goes with it.
+
+use crate::Context;
+use crate::sim::Oracle;
+use crate::sim::checks::AtRest;
+
+impl Oracle {
+    /// A node counts this as seen, of which it has nothing: it says that the runs are over which could have written it.
+    pub fn filled(&mut self, void: &Context) {
+        if let Some(dot) = self.acknowledged.iter().find(|dot| void.contains(dot) && !self.is_given_up(dot)) {
+            self.complain(format!("{dot} was acknowledged, and is counted as seen by a node that has never had it"));
+        }
+        self.filled.union(void);
+    }
+
+    pub(super) fn check_known(&self, known: &Context) -> Result<(), String> {
+        let mut must_be_known = self.acknowledged.iter().filter(|dot| !self.is_given_up(dot));
+        match must_be_known.find(|dot| !known.contains(dot)) {
+            Some(lost) => Err(format!("lost: acknowledged {:?} is in no owner's clock", self.events.get(lost))),
+            None => Ok(()),
+        }
+    }
+}
+
+impl AtRest<'_> {
+    pub(super) fn check_lost(&self) -> Result<(), String> {
+        // What was written where it is lost may have removed something that readers put right elsewhere.
+        let is_removed = |dot| self.oracle.left_over(self.place, self.known).any(|event| event.seen.contains(dot));
+        let mut lost = self.expected.iter().filter(|(dot, _)| self.state.live.get(dot).is_none() && !is_removed(dot));
+        lost.next().map_or(Ok(()), |(dot, entry)| Err(format!("lost: {dot} {entry:?} is not live")))
+    }
+}

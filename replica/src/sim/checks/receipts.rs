@@ -1,0 +1,34 @@
+//! Receipts are true: who is said to hold a write on disk does.
+
+use crate::sim::{World, partition};
+use crate::{Holder, Medium, Part, Written};
+
+impl World<'_> {
+    /// Who is said to hold a write on disk does - or has dropped it, because every owner has it; it may hold later
+    /// things by the time the answer arrives. Where owners change, so may they.
+    pub(in crate::sim) fn check_receipt(&mut self, written: &Written) {
+        self.outcome.stood_in += written.receipt.nodes(Part::StandIn).count() as u64;
+        if self.plan.moves() {
+            return;
+        }
+        let has_all = |n: usize| self.nodes[n].restored || self.durable_clock(n).covers(&written.own.context);
+        let view = self.nodes.iter().find_map(|node| node.running.as_ref().map(|(_, cluster)| cluster.view()));
+        let owners = view.map_or(Vec::new(), |view| view.replicas(partition()).serving.clone());
+        let all_have_it = (0..self.nodes.len()).filter(|n| owners.contains(&self.nodes[*n].id)).all(has_all);
+        let untruthful = |holder: &&Holder| {
+            if holder.part == Part::StandIn && all_have_it {
+                return false;
+            }
+            let node = self.nodes.iter().position(|node| node.id == holder.node);
+            node.is_some_and(|n| {
+                let clock = self.durable_clock(n);
+                let is_old_copy = self.nodes[n].restored;
+                !is_old_copy && !clock.is_empty() && !clock.covers(&written.own.context)
+            })
+        };
+        let on_disk = written.receipt.holders.iter().filter(|holder| holder.medium == Medium::Disk);
+        if let Some(holder) = on_disk.clone().find(untruthful) {
+            self.alarm = Some(format!("by its receipt {:?} holds {:?} on disk", holder, written.own.context));
+        }
+    }
+}

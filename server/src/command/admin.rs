@@ -1,0 +1,10 @@
+//! The Redis commands on connections, channels and the server.
+
+pub(crate) mod acl;
+pub(super) mod cluster;
+pub(super) mod connection;
+pub(super) mod monitor;
+pub(super) mod pubsub;
+pub(super) mod server;
+pub(crate) mod tracking;
+pub(super) mod wait;

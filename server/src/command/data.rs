@@ -1,0 +1,17 @@
+//! The Redis commands on keys, one module for each type.
+
+pub(super) mod bits;
+pub(super) mod blocking;
+pub(super) mod copies;
+pub(super) mod expiry;
+pub(super) mod geo;
+pub(super) mod hashes;
+pub(crate) mod hyperloglog;
+pub(super) mod keys;
+pub(super) mod lists;
+mod scan;
+pub(super) mod sets;
+pub(super) mod sorted;
+pub(super) mod sorting;
+pub(super) mod streams;
+pub(super) mod strings;

@@ -1,0 +1,302 @@
+//! Commands that wait for an element: they try, and try again whenever a key they wait for has changed here, or after a
+//! while, for the keys may be changed where this node has no part in it. At each node, who has waited longest is served first.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use replica::{Answer, ByteString, CellKind, Operation, Read, Request};
+use tokio::time::{Instant, timeout_at};
+
+use crate::command::procedures::{self, Call};
+use crate::command::requests::{Deciding, call, check_name, decide, request};
+use crate::command::{COUNTED, COUNTED_LATER};
+use crate::node::Node;
+use crate::request::arguments::{Arguments, parse_float};
+use crate::request::error::{Refused, refusal};
+use crate::request::session::{LastWrite, Session};
+use crate::request::session_clock::Seen;
+use crate::resp::Reply;
+use crate::runtime::gather::Step;
+
+/// After so long it tries again though nothing has been heard.
+pub(crate) const AGAIN: Duration = Duration::from_millis(100);
+/// The same for keys whose changes all come by here.
+pub(crate) const AGAIN_IF_SEEN: Duration = Duration::from_secs(1);
+
+/// One thing to try.
+struct Attempt {
+    request: Request,
+    /// Asks for what must be there for it to give anything.
+    look: Request,
+    /// The key that is told with what it gives, where the command itself does not.
+    told: Option<Vec<u8>>,
+    /// What it takes from.
+    kind: CellKind,
+    /// May it take several? Then it has to be the first in line.
+    takes_several: bool,
+    /// Does it put that into another key?
+    moves: bool,
+    last: LastWrite,
+}
+
+impl Attempt {
+    /// What it gave; nothing if there was nothing to take.
+    fn given(&self, answer: &Answer, node: &Node) -> Option<Reply> {
+        let reply = match answer {
+            Answer::Written(written) => {
+                self.last.note([(self.request.key.clone(), written.own.context.clone())]);
+                procedures::said(&written.said.0)
+            }
+            other => refusal(other, node),
+        };
+        match (&self.told, reply) {
+            (_, Reply::Null | Reply::NullArray) => None,
+            (_, Reply::Array(items)) if items.is_empty() => None,
+            (Some(_), reply @ Reply::Error(_)) | (None, reply) => Some(reply),
+            (Some(key), Reply::Array(items)) => {
+                Some(Reply::Array(std::iter::once(Reply::copied(key)).chain(items).collect()))
+            }
+            (Some(key), reply) => Some(Reply::Array(vec![Reply::copied(key), reply])),
+        }
+    }
+
+    /// Is it worth trying, by what its key is, and by whether one of so many elements is for this client?
+    fn is_promising(&self, found: &Answer, has_turn: impl FnOnce(usize) -> bool) -> bool {
+        let Answer::Found(found) = found else { return true };
+        match found.kind {
+            Some(kind) if kind == self.kind && self.takes_several => has_turn(1),
+            Some(kind) if kind == self.kind => has_turn(usize::try_from(found.counts.of(kind)).unwrap_or(usize::MAX)),
+            other => other.is_some(),
+        }
+    }
+
+    /// Is its key what it moves elements from?
+    fn can_take(&self, found: &Answer) -> bool {
+        self.moves && matches!(found, Answer::Found(found) if found.kind == Some(self.kind))
+    }
+}
+
+/// `BLPOP key .. timeout` and the like: one command per key, in their order.
+pub(crate) fn first_of(arguments: &Arguments<'_>, session: &Session, node: &Arc<Node>, command: &str) -> Step {
+    let last = arguments.len() - 1;
+    let keys: Vec<&[u8]> = (1..last).map(|at| arguments.get(at)).collect();
+    let attempt = |key: &&[u8]| Attempt {
+        request: of(&[command.as_bytes(), key], key, session, node),
+        look: look(key, session, node),
+        told: Some(key.to_vec()),
+        kind: taken_by(command.as_bytes()),
+        takes_several: false,
+        moves: false,
+        last: session.last_write.clone(),
+    };
+    let attempts = keys.iter().map(attempt).collect();
+    begin(attempts, arguments.get(last), &keys, session, node)
+}
+
+/// Looks at the arguments of a command before anything is waited for.
+type Check = fn(&Arguments<'_>) -> Result<(), Refused>;
+
+/// `LMPOP` and `ZMPOP`: takes from the first of its keys that has something.
+pub(crate) fn first_with(check: Check, arguments: &Arguments<'_>, session: &Session, node: &Arc<Node>) -> Step {
+    if let Err(refused) = check(arguments) {
+        return refused.at_once(node);
+    }
+    let keys = match COUNTED.of(arguments) {
+        Ok(keys) if node.slots.are_together(keys.iter().copied()) => return call(arguments, session, node),
+        Ok(keys) => keys,
+        Err(refused) => return refused.into(),
+    };
+    if let Some(refused) = keys.iter().find_map(|key| check_name(node, key).err()) {
+        return refused.into();
+    }
+    let command: Vec<&[u8]> = arguments.skip(0).collect();
+    match one_by_one(&command, &keys, session, node) {
+        Ok(attempts) => try_next((0..attempts.len()).rev().collect(), attempts, node, |_, _| Reply::NullArray.into()),
+        Err(refused) => refused.into(),
+    }
+}
+
+/// The same, and waits.
+pub(crate) fn until_first_with(
+    (name, check): (&[u8], Check),
+    arguments: &Arguments<'_>,
+    session: &Session,
+    node: &Arc<Node>,
+) -> Step {
+    let command: Vec<&[u8]> = std::iter::once(name).chain(arguments.skip(2)).collect();
+    let named: Vec<ByteString> = command.iter().copied().map(ByteString::from).collect();
+    if let Err(refused) = check(&Arguments::kept(&named)) {
+        return refused.at_once(node);
+    }
+    match COUNTED_LATER.of(arguments) {
+        // Also where one command could take from any: one key of a wrong type would keep it from the others.
+        Ok(keys) => match one_by_one(&command, &keys, session, node) {
+            Ok(attempts) => begin(attempts, arguments.get(1), &keys, session, node),
+            Err(refused) => refused.into(),
+        },
+        Err(refused) => refused.into(),
+    }
+}
+
+/// `name numkeys key .. rest` as a command for each key.
+fn one_by_one(command: &[&[u8]], keys: &[&[u8]], session: &Session, node: &Node) -> Result<Vec<Attempt>, Reply> {
+    let rest = command.get(2 + keys.len()..).filter(|rest| !rest.is_empty()).ok_or_else(Reply::syntax_error)?;
+    let attempt = |key: &&[u8]| Attempt {
+        request: of(&[&[command[0], b"1", key], rest].concat(), key, session, node),
+        look: look(key, session, node),
+        told: None,
+        kind: taken_by(command[0]),
+        takes_several: rest.len() > 1,
+        moves: false,
+        last: session.last_write.clone(),
+    };
+    Ok(keys.iter().map(attempt).collect())
+}
+
+/// `BLMOVE` and `BRPOPLPUSH`: moves an element of `source` to another key.
+pub(crate) fn until_moved(
+    command: &[&[u8]],
+    timeout: &[u8],
+    source: &[u8],
+    session: &Session,
+    node: &Arc<Node>,
+) -> Step {
+    let named: Vec<ByteString> = command.iter().copied().map(ByteString::from).collect();
+    let inner = Arguments::kept(&named);
+    let Some(found) = crate::command::find(inner.get(0)) else { return Reply::syntax_error().into() };
+    // Keys in two slots cannot be one command's.
+    if found.keys.of(&inner).is_ok_and(|all| !node.slots.are_together(all.iter().copied())) {
+        return Reply::cross_slot().into();
+    }
+    let attempts = vec![Attempt {
+        request: of(command, source, session, node),
+        look: look(source, session, node),
+        told: None,
+        kind: CellKind::Item,
+        takes_several: false,
+        moves: true,
+        last: session.last_write.clone(),
+    }];
+    begin(attempts, timeout, &[source], session, node)
+}
+
+/// What the command of this name takes.
+fn taken_by(name: &[u8]) -> CellKind {
+    if matches!(name.first(), Some(b'Z' | b'z')) { CellKind::Score } else { CellKind::Item }
+}
+
+fn of(command: &[&[u8]], key: &[u8], session: &Session, node: &Node) -> Request {
+    let call = Call::Command(command.iter().copied().map(ByteString::from).collect());
+    request(session, node, key, Operation::Write(call.to_write()))
+}
+
+fn look(key: &[u8], session: &Session, node: &Node) -> Request {
+    request(session, node, key, Operation::Read(Read::Summary))
+}
+
+fn begin(attempts: Vec<Attempt>, timeout: &[u8], keys: &[&[u8]], session: &Session, node: &Arc<Node>) -> Step {
+    let seconds = match parse_float(timeout) {
+        Some(seconds) if seconds < 0.0 => return Reply::error("ERR timeout is negative").into(),
+        Some(seconds) if seconds < 1e9 => seconds,
+        Some(_) => return Reply::error("ERR timeout is out of range").into(),
+        None => return Reply::error("ERR timeout is not a float or out of range").into(),
+    };
+    if let Some(refused) = keys.iter().find_map(|key| check_name(node, key).err()) {
+        return refused.into();
+    }
+    let deadline = (seconds > 0.0).then(|| Instant::now() + Duration::from_secs_f64(seconds));
+    let keys: Vec<Vec<u8>> = keys.iter().map(|key| key.to_vec()).collect();
+    // Within a transaction nothing waits.
+    let (waits, seen, client) = (session.has_connection(), session.seen.clone(), session.id);
+    // Which keys are there is asked of all at once.
+    let looks = attempts.iter().map(|attempt| attempt.look.clone()).collect();
+    let go_on = move |attempts: Vec<Attempt>, node: &Arc<Node>| match waits {
+        true => {
+            let node = Arc::clone(node);
+            Step::Wait(Box::pin(async move { wait(attempts, (&keys, client), deadline, &node, seen.as_ref()).await }))
+        }
+        false if attempts.iter().any(|attempt| attempt.moves) => Reply::Null.into(),
+        false => Reply::NullArray.into(),
+    };
+    Step::Ask(
+        looks,
+        Box::new(move |found, node| {
+            let is_promising = |place: &usize| {
+                let attempt @ Attempt { look, kind, .. } = &attempts[*place];
+                let has_turn = |elements| !waits || node.waiting_clients.leave_one(&look.key, *kind, elements);
+                attempt.is_promising(&found[*place], has_turn)
+            };
+            let promising = (0..found.len()).rev().filter(is_promising).collect();
+            try_next(promising, attempts, node, go_on)
+        }),
+    )
+}
+
+/// Tries one after the other, at once: the attempts at these places, the last of them first.
+fn try_next(
+    mut promising: Vec<usize>,
+    attempts: Vec<Attempt>,
+    node: &Node,
+    otherwise: impl FnOnce(Vec<Attempt>, &Arc<Node>) -> Step + 'static,
+) -> Step {
+    let Some(place) = promising.pop() else {
+        return Step::Ask(Vec::new(), Box::new(move |_, node| otherwise(attempts, node)));
+    };
+    let tried = &attempts[place];
+    let keys = vec![tried.look.key.clone()];
+    let asked = Deciding { asked: tried.request.clone(), keys, reads: None };
+    decide(
+        vec![asked],
+        node,
+        Box::new(move |answers, node| match answers.first().and_then(|answer| attempts[place].given(answer, node)) {
+            Some(reply) => reply.into(),
+            None => try_next(promising, attempts, node, otherwise),
+        }),
+    )
+}
+
+async fn wait(
+    attempts: Vec<Attempt>,
+    (keys, client): (&[Vec<u8>], u64),
+    deadline: Option<Instant>,
+    node: &Arc<Node>,
+    seen: Option<&Seen>,
+) -> Reply {
+    let waiting = node.waiting_clients.enter(keys, client, attempts.first().map(|attempt| attempt.kind));
+    let is_over = || deadline.is_some_and(|deadline| Instant::now() >= deadline);
+    loop {
+        let looks: Vec<_> = attempts.iter().map(|attempt| Seen::ask(seen, node, attempt.look.clone())).collect();
+        let mut found = Vec::with_capacity(looks.len());
+        for look in looks {
+            found.push(look.await);
+        }
+        for (attempt, found) in attempts.iter().zip(&found) {
+            if !attempt.is_promising(found, |elements| waiting.has_turn(&attempt.look.key, elements)) {
+                continue;
+            }
+            let answer = Seen::ask(seen, node, attempt.request.clone()).await;
+            match attempt.given(&answer, node) {
+                // It was no list when this was told, and may be one again - unless that is said of where it would go.
+                Some(reply) if reply == Reply::wrong_type() && !attempt.can_take(found) => {}
+                Some(reply) => return reply,
+                None => {}
+            }
+        }
+        if let Some(reply) = waiting.is_let_go(Reply::NullArray) {
+            return reply;
+        }
+        if is_over() {
+            return Reply::NullArray;
+        }
+        let again = Instant::now() + if sees_all(keys, node) { AGAIN_IF_SEEN } else { AGAIN };
+        let until = deadline.map_or(again, |deadline| deadline.min(again));
+        // Whoever is woken at the last moment tries once more.
+        let _ = timeout_at(until, waiting.changed()).await;
+    }
+}
+
+/// Does this node hear of every change of these keys?
+pub(crate) fn sees_all(keys: &[Vec<u8>], node: &Node) -> bool {
+    let view = node.view();
+    keys.iter().all(|key| view.replicas(node.slots.partition_of(key)).serving.contains(&node.id))
+}

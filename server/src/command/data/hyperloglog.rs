@@ -1,0 +1,137 @@
+//! HyperLogLog: about how many different things; one cell, whose siblings are joined by the greatest of each register.
+
+mod sketch;
+
+use std::sync::Arc;
+
+use crdt::reading;
+use replica::{Answer, CellId, CellKind, Found, Keys, Operation, Read};
+
+use crate::command::data::hyperloglog::sketch::Sketch;
+use crate::command::procedures::Call;
+use crate::command::requests::{Asker, call_at, check_name, no_owner, request};
+use crate::command::{ALL_KEYS, Command, ONE_KEY, READ, WRITE_FAST, WRITE_IN_TURN, here, there};
+use crate::node::Node;
+use crate::request::arguments::Arguments;
+use crate::request::error::{Done, Refused, first_refusal, refusal};
+use crate::request::session::Session;
+use crate::request::values::of_kind;
+use crate::resp::Reply;
+use crate::runtime::gather::Step;
+
+pub(crate) use sketch::is_redis_sketch;
+
+const GROUP: &str = "hyperloglog";
+
+pub(crate) static COMMANDS: &[Command] = &[
+    there("PFADD", -2, WRITE_FAST, ONE_KEY, GROUP, "Adds things; what is added at once is all counted.", pfadd),
+    here("PFCOUNT", -2, READ, ALL_KEYS, GROUP, "About how many different things there are in all keys.", pfcount),
+    here("PFMERGE", -2, WRITE_IN_TURN, ALL_KEYS, GROUP, "Joins keys into the first; reads, then writes.", pfmerge),
+    there("DOT.PFJOIN", 3, &["write", "denyoom", "hidden"], ONE_KEY, GROUP, "Joins registers into a key.", join),
+];
+
+fn not_one() -> Refused {
+    Reply::error("WRONGTYPE Key is not a valid HyperLogLog string value.").into()
+}
+
+fn parse(bytes: &[u8]) -> Result<Sketch, Refused> {
+    Sketch::parse(bytes).ok_or_else(not_one)
+}
+
+/// Adds one key's sketch to a union of keys.
+fn unite(all: &mut Sketch, one: &Sketch) -> Result<(), Refused> {
+    if !all.can_join(one) {
+        let why = "ERR a HyperLogLog from Redis and one started on Dotted use different hash functions, so their union would count elements twice: count them separately";
+        return Err(Reply::error(why).into());
+    }
+    all.join(one);
+    Ok(())
+}
+
+/// All siblings as one, and whether there are several.
+fn joined(found: &Found) -> Result<Option<(Sketch, bool)>, Refused> {
+    let Some(cell) = found.cell(&CellId::value()) else { return Ok(None) };
+    let siblings = reading::siblings(&cell.live);
+    let mut all: Option<Sketch> = None;
+    for sibling in &siblings {
+        let one = parse(&sibling.value)?;
+        all.get_or_insert_default().join(&one);
+    }
+    Ok(all.map(|all| (all, siblings.len() > 1)))
+}
+
+fn value_of(keys: &Keys<'_, '_>, key: &[u8]) -> Result<Option<(Sketch, bool)>, Refused> {
+    joined(&of_kind(keys, key, CellKind::Value, &Read::Cells(vec![CellId::value()]))?)
+}
+
+fn pfadd(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, _: &Arc<Node>) -> Done {
+    let before = value_of(keys, arguments.get(1))?;
+    let mut changes = before.is_none();
+    let (mut hll, has_siblings) = before.unwrap_or_default();
+    for thing in arguments.skip(2) {
+        changes |= hll.add(thing);
+    }
+    if changes || has_siblings {
+        keys.join(arguments.get(1), &hll.to_bytes())?;
+    }
+    Ok(Reply::Integer(changes.into()))
+}
+
+/// Reads all keys, and goes on with what they are together.
+fn together(
+    arguments: &Arguments<'_>,
+    session: &Session,
+    node: &Arc<Node>,
+    then: impl FnOnce(Sketch) -> Step + 'static,
+) -> Step {
+    if let Some(refused) = arguments.skip(1).find_map(|key| check_name(node, key).err()) {
+        return refused.into();
+    }
+    // A stand-in has only what was added during the cut.
+    if let Some(partition) = arguments.skip(1).map(|key| node.slots.partition_of(key)).find(|it| !node.sees_owner(*it))
+    {
+        return refusal(&no_owner(partition, node), node).into();
+    }
+    let ask = |key| request(session, node, key, Operation::Read(Read::Cells(vec![CellId::value()])));
+    let requests = arguments.skip(1).map(ask).collect();
+    Step::Ask(
+        requests,
+        Box::new(move |answers, node| {
+            if let Some(refused) = first_refusal(&answers, node) {
+                return refused.into();
+            }
+            let mut all = Sketch::default();
+            for answer in &answers {
+                let Answer::Found(found) = answer else { continue };
+                if found.kind.is_some_and(|kind| kind != CellKind::Value) {
+                    return Reply::wrong_type().into();
+                }
+                if let Err(refused) = joined(found).and_then(|one| one.map_or(Ok(()), |(one, _)| unite(&mut all, &one)))
+                {
+                    return refused.at_once(node);
+                }
+            }
+            then(all)
+        }),
+    )
+}
+
+fn pfcount(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
+    together(arguments, session, node, |all| Reply::Integer(all.estimate() as i64).into())
+}
+
+fn pfmerge(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
+    let (to, asker, keeper) = (arguments.get(1).to_vec(), Asker::of(session), Arc::clone(node));
+    together(arguments, session, node, move |all| {
+        let put = [b"DOT.PFJOIN".to_vec(), to.clone(), all.to_bytes()].map(replica::ByteString);
+        call_at(&to, &Call::Command(put.into()), &asker, &keeper)
+    })
+}
+
+/// What PFMERGE does at its destination: joined with what is there, that nothing added meanwhile is lost.
+fn join(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, _: &Arc<Node>) -> Done {
+    let (mut hll, _) = value_of(keys, arguments.get(1))?.unwrap_or_default();
+    unite(&mut hll, &parse(arguments.get(2))?)?;
+    keys.join(arguments.get(1), &hll.to_bytes())?;
+    Ok(Reply::ok())
+}

@@ -1,0 +1,351 @@
+//! Keys of any type: there, gone, listed.
+
+use std::sync::Arc;
+
+use replica::{Answer, CellKind, KeyHash, Operation, PartitionId, Read, Request, Write};
+
+use crate::command::dot::export;
+use crate::command::requests::{check_name, everywhere, note_all, read, request, tell_missed};
+use crate::command::{
+    ALL, ALL_KEYS, Command, IN_TURN, NO_KEYS, ONE_KEY, READ_FAST, REMOVE, REMOVE_FAST, REMOVE_IN_TURN, here,
+};
+use crate::glob;
+use crate::keyspace::merge_report::type_name;
+use crate::node::Node;
+use crate::node::budget::Budget;
+use crate::request::arguments::Arguments;
+use crate::request::error::first_refusal;
+use crate::request::error::refusal;
+use crate::request::session::Session;
+use crate::resp::{Reply, parse_integer};
+use crate::runtime::gather::Step;
+
+/// How many partitions FLUSHALL empties at once, at most; and about how many keys, while other commands wait.
+const CLEARED_PARTITIONS: u64 = 32;
+const CLEARED_KEYS: u64 = 2_000;
+/// How many pages `KEYS` reads at once, and how many keys each has at most. A page takes up to a sixteenth of the budget.
+const LISTED_PAGES: usize = 8;
+const LISTED_KEYS: u32 = 100_000;
+/// How many bits the hash of a key has.
+const HASH_BITS: u32 = 48;
+/// How many bits of a cursor stand for the place within a partition.
+const PLACE_BITS: u32 = HASH_BITS - KeyHash::PAGE_BITS;
+
+const GROUP: &str = "generic";
+/// What looks at all keys.
+const READ_ALL: &[&str] = &["readonly", IN_TURN, ALL];
+
+pub(crate) static COMMANDS: &[Command] = &[
+    here("DEL", -2, REMOVE, ALL_KEYS, GROUP, "Removes what is seen of keys.", del),
+    here("UNLINK", -2, REMOVE_FAST, ALL_KEYS, GROUP, "Removes what is seen of keys.", del),
+    here("EXISTS", -2, READ_FAST, ALL_KEYS, GROUP, "How many of the keys there are.", exists),
+    here("TOUCH", -2, READ_FAST, ALL_KEYS, GROUP, "How many of the keys there are.", exists),
+    here("TYPE", 2, READ_FAST, ONE_KEY, GROUP, "The type of a key.", kind),
+    here("SCAN", -2, READ_ALL, NO_KEYS, GROUP, "Keys, page by page; from any node.", scan),
+    here("KEYS", 2, READ_ALL, NO_KEYS, GROUP, "All keys that match.", keys_like),
+    here("RANDOMKEY", 1, READ_ALL, NO_KEYS, GROUP, "Some key.", randomkey),
+    here("DBSIZE", 1, READ_ALL, NO_KEYS, "server", "How many keys; each counted once.", dbsize),
+    here("FLUSHALL", -1, REMOVE_IN_TURN, NO_KEYS, "server", "Removes everything that is seen, on all nodes.", flushall),
+    here("FLUSHDB", -1, REMOVE_IN_TURN, NO_KEYS, "server", "The same: there is one database.", flushall),
+];
+
+fn for_each_key(
+    arguments: &Arguments<'_>,
+    session: &Session,
+    node: &Arc<Node>,
+    operation: &Operation,
+    count: fn(&Answer) -> i64,
+) -> Step {
+    let mut requests = Vec::with_capacity(arguments.len() - 1);
+    for key in arguments.skip(1) {
+        if let Err(refused) = check_name(node, key) {
+            return refused.into();
+        }
+        requests.push(request(session, node, key, operation.clone()));
+    }
+    let (last, keys) =
+        (session.last_write.clone(), requests.iter().map(|request| request.key.clone()).collect::<Vec<_>>());
+    Step::ask_all(requests, move |answers, node| {
+        tell_missed(&keys, &answers, node);
+        note_all(&last, keys, &answers);
+        first_refusal(&answers, node).unwrap_or_else(|| Reply::Integer(answers.iter().map(count).sum()))
+    })
+}
+
+fn del(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
+    for_each_key(arguments, session, node, &Operation::Write(Write::RemoveKey), |answer| match answer {
+        Answer::Written(written) => written.changed as i64,
+        _ => 0,
+    })
+}
+
+fn exists(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
+    for_each_key(arguments, session, node, &Operation::Read(Read::Summary), |answer| match answer {
+        Answer::Found(found) => found.kind.is_some().into(),
+        _ => 0,
+    })
+}
+
+fn kind(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
+    read(session, node, arguments.get(1), Read::Summary, |found| Reply::status(found.kind.map_or("none", type_name)))
+}
+
+fn dbsize(_: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
+    Step::ask_all(everywhere(session, node, &Operation::Count), |answers, node| {
+        first_refusal(&answers, node).unwrap_or_else(|| Reply::Integer(counted(&answers) as i64))
+    })
+}
+
+/// The sum of counts.
+pub(crate) fn counted(answers: &[Answer]) -> u64 {
+    answers.iter().map(|answer| if let Answer::Count(count, _) = answer { *count } else { 0 }).sum()
+}
+
+fn keys_like(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
+    let first = Operation::Scan { from: KeyHash(0), count_keys: LISTED_KEYS, conflicts_only: false };
+    let listing = Listing {
+        pattern: arguments.get(1).to_vec(),
+        pages: everywhere(session, node, &first),
+        found: Vec::new(),
+        budget: Budget::of(node),
+    };
+    listing.step()
+}
+
+/// `KEYS` in progress. It reads a few pages at a time, and keeps only the keys that match.
+struct Listing {
+    pattern: Vec<u8>,
+    /// The pages that are yet to be read.
+    pages: Vec<Request>,
+    found: Vec<Reply>,
+    budget: Budget,
+}
+
+impl Listing {
+    fn step(mut self) -> Step {
+        if self.pages.is_empty() {
+            return Reply::Array(self.found).into();
+        }
+        let asked = self.pages.split_off(self.pages.len().saturating_sub(LISTED_PAGES));
+        Step::Ask(
+            asked.clone(),
+            Box::new(move |answers, node| {
+                let taken = asked.into_iter().zip(answers).try_for_each(|(page, answer)| self.take(page, answer, node));
+                taken.map_or_else(Step::Reply, |()| self.step())
+            }),
+        )
+    }
+
+    fn take(&mut self, page: Request, answer: Answer, node: &Node) -> Result<(), Reply> {
+        let Answer::Page(keys, next, _) = answer else { return Err(refusal(&answer, node)) };
+        let matching = keys.into_iter().filter(|(key, _)| glob::matches(&self.pattern, &key.0));
+        self.found.extend(self.budget.collect(matching.map(|(key, _)| Reply::bulk(key.0)), Reply::size_bytes)?);
+        let rest = next.map(|from| Operation::Scan { from, count_keys: LISTED_KEYS, conflicts_only: false });
+        self.pages.extend(rest.map(|operation| Request { operation, ..page }));
+        Ok(())
+    }
+}
+
+fn randomkey(_: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
+    let template = request(session, node, b"", Operation::Count);
+    Step::Ask(
+        everywhere(session, node, &Operation::Count),
+        Box::new(move |answers, node| {
+            if let Some(refused) = first_refusal(&answers, node) {
+                return refused.into();
+            }
+            let counts = answers.iter().map(|answer| counted(std::slice::from_ref(answer)));
+            some_key(PartitionId::all().zip(counts).filter(|(_, count)| *count > 0).collect(), template)
+        }),
+    )
+}
+
+/// A partition by its share of the keys, and there a key of some page. All it has may have ended, and count still: then
+/// one of another.
+fn some_key(mut counts: Vec<(PartitionId, u64)>, template: Request) -> Step {
+    let all: u64 = counts.iter().map(|(_, count)| count).sum();
+    let mut at = if all == 0 { return Reply::Null.into() } else { fastrand::u64(..all) };
+    let chosen = counts.iter().position(|(_, count)| match at.checked_sub(*count) {
+        Some(rest) => {
+            at = rest;
+            false
+        }
+        None => true,
+    });
+    let Some(chosen) = chosen else { return Reply::Null.into() };
+    let (partition, _) = counts.swap_remove(chosen);
+    let page = |from: u64| {
+        let operation = Operation::Scan { from: KeyHash(from), count_keys: 16, conflicts_only: false };
+        Request { partition, operation, ..template.clone() }
+    };
+    // From somewhere on, and from the beginning, should nothing follow there.
+    let pages = vec![page(fastrand::u64(..1 << HASH_BITS)), page(0)];
+    Step::Ask(
+        pages,
+        Box::new(move |answers, node| {
+            if let Some(refused) = first_refusal(&answers, node) {
+                return refused.into();
+            }
+            let pages =
+                answers.iter().filter_map(|answer| if let Answer::Page(keys, ..) = answer { Some(keys) } else { None });
+            match pages.into_iter().find(|keys| !keys.is_empty()) {
+                Some(page) => Reply::bulk(page[fastrand::usize(..page.len())].0.0.clone()).into(),
+                None => some_key(counts, template),
+            }
+        }),
+    )
+}
+
+fn flushall(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
+    if arguments.len() > 2 || arguments.len() == 2 && !arguments.is(1, "ASYNC") && !arguments.is(1, "SYNC") {
+        return Reply::syntax_error().into();
+    }
+    clear(everywhere(session, node, &Operation::Write(Write::Clear)), 1)
+}
+
+/// Some partitions after the others: each takes its time to be emptied, and the last ones would not be waited for so long.
+fn clear(mut partitions: Vec<Request>, at_once: u64) -> Step {
+    let some = partitions.split_off(partitions.len().saturating_sub(at_once as usize));
+    Step::Ask(
+        some,
+        Box::new(move |answers, node| match first_refusal(&answers, node) {
+            Some(refused) => refused.into(),
+            None if partitions.is_empty() => Reply::ok().into(),
+            None => {
+                let removed = |answer: &Answer| if let Answer::Written(written) = answer { written.changed } else { 0 };
+                let keys = answers.iter().map(removed).fold(1, u64::saturating_add);
+                clear(partitions, (at_once * CLEARED_KEYS / keys).clamp(1, CLEARED_PARTITIONS))
+            }
+        }),
+    )
+}
+
+/// Which keys a walk lists.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Listed {
+    /// Those that `EXISTS` counts.
+    Present,
+    /// Those with siblings or several types.
+    Conflicts,
+    /// The present ones, and streams that have consumer groups but no entries.
+    All,
+}
+
+/// A walk over the partitions: the cursor is the partition and the place in it, as one decimal number.
+pub(crate) struct Walk {
+    pub(crate) from: u64,
+    /// How many partitions have keys.
+    partitions: u16,
+    pattern: Option<Vec<u8>>,
+    kind: Option<String>,
+    count: u32,
+    listed: Listed,
+    found: Vec<Vec<u8>>,
+}
+
+fn scan(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
+    match Walk::parse(arguments, Listed::Present, node) {
+        Ok(walk) => walk.step(1, request(session, node, b"", Operation::Count)),
+        Err(refused) => refused.into(),
+    }
+}
+
+impl Walk {
+    /// From `cursor [MATCH pattern] [COUNT n] [TYPE t]`.
+    pub(crate) fn parse(arguments: &Arguments<'_>, listed: Listed, node: &Node) -> Result<Self, Reply> {
+        let from = std::str::from_utf8(arguments.get(1)).ok().and_then(|text| text.parse().ok());
+        let from =
+            from.filter(|from| partition_at(*from).is_some()).ok_or_else(|| Reply::error("ERR invalid cursor"))?;
+        let partitions = node.slots.partitions();
+        let mut walk = Self { from, partitions, pattern: None, kind: None, count: 10, listed, found: Vec::new() };
+        for at in (2..arguments.len()).step_by(2) {
+            if at + 1 >= arguments.len() {
+                return Err(Reply::syntax_error());
+            }
+            if arguments.is(at, "MATCH") {
+                walk.pattern = Some(arguments.get(at + 1).to_vec());
+            } else if arguments.is(at, "COUNT") {
+                let count = parse_integer(arguments.get(at + 1)).ok_or_else(Reply::not_an_integer)?;
+                let count = u64::try_from(count).ok().filter(|count| *count > 0).ok_or_else(Reply::syntax_error)?;
+                walk.count = count.min(100_000) as u32;
+            } else if arguments.is(at, "TYPE") && listed == Listed::Present {
+                walk.kind = Some(arguments.text(at + 1).to_ascii_lowercase());
+            } else {
+                return Err(Reply::syntax_error());
+            }
+        }
+        Ok(walk)
+    }
+
+    /// Looks at so many partitions at once; at twice as many the next time, while they are nearly empty.
+    pub(crate) fn step(mut self, partitions: usize, template: Request) -> Step {
+        let Some(first) = self.partition() else { return self.reply(0).into() };
+        let all = PartitionId::all().take(self.partitions.into());
+        let ids: Vec<PartitionId> = all.skip(usize::from(first.number())).take(partitions).collect();
+        let requests = ids.iter().map(|partition| {
+            let place = if *partition == first { self.from & ((1 << PLACE_BITS) - 1) } else { 0 };
+            let (from, count_keys) = (KeyHash(place << KeyHash::PAGE_BITS), self.count);
+            let operation = match self.listed {
+                Listed::All => export::ask_for_page(from, count_keys),
+                listed => Operation::Scan { from, count_keys, conflicts_only: listed == Listed::Conflicts },
+            };
+            Request { partition: *partition, operation, ..template.clone() }
+        });
+        let requests = requests.collect();
+        Step::Ask(
+            requests,
+            Box::new(move |answers, node| {
+                for (partition, answer) in ids.iter().zip(answers) {
+                    let (keys, next) = match answer {
+                        Answer::Page(keys, next, _) => (keys, next),
+                        Answer::Found(found) => match export::page_in(&found) {
+                            Ok(page) => page,
+                            Err(refused) => return refused.into(),
+                        },
+                        other => return refusal(&other, node).into(),
+                    };
+                    self.take(keys);
+                    if let Some(KeyHash(hash)) = next {
+                        let place = hash >> KeyHash::PAGE_BITS;
+                        return self.reply(u64::from(partition.number()) << PLACE_BITS | place).into();
+                    }
+                    self.from = (u64::from(partition.number()) + 1) << PLACE_BITS;
+                    if self.found.len() >= self.count as usize {
+                        break;
+                    }
+                }
+                if self.partition().is_none() {
+                    return self.reply(0).into();
+                }
+                if self.found.len() >= self.count as usize {
+                    let cursor = self.from;
+                    return self.reply(cursor).into();
+                }
+                self.step(partitions * 2, template)
+            }),
+        )
+    }
+
+    /// The one to look at next, unless all have been.
+    fn partition(&self) -> Option<PartitionId> {
+        partition_at(self.from).filter(|partition| partition.number() < self.partitions)
+    }
+
+    fn take(&mut self, keys: Vec<(replica::ByteString, CellKind)>) {
+        for (key, kind) in keys {
+            let matches = self.pattern.as_ref().is_none_or(|pattern| glob::matches(pattern, &key.0));
+            if matches && self.kind.as_ref().is_none_or(|wanted| wanted == type_name(kind)) {
+                self.found.push(key.0);
+            }
+        }
+    }
+
+    fn reply(self, cursor: u64) -> Reply {
+        let keys = self.found.into_iter().map(Reply::bulk).collect();
+        Reply::Array(vec![Reply::bulk(cursor.to_string()), Reply::Array(keys)])
+    }
+}
+
+fn partition_at(cursor: u64) -> Option<PartitionId> {
+    u16::try_from(cursor >> PLACE_BITS).ok().and_then(PartitionId::new)
+}

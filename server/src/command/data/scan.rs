@@ -1,0 +1,137 @@
+//! SSCAN, HSCAN and ZSCAN: the cells of a key, page by page, in the order of their names.
+//!
+//! The node remembers where a page ended ([`cursors`](crate::keyspace::cursors)); if it has forgotten, the scan begins anew.
+//! Whatever is there all the time is returned at least once, as Redis promises. What is small is returned whole, whatever
+//! COUNT says, as Redis does: many programs look at the first page only.
+
+use std::sync::Arc;
+
+use replica::{ByteString, CellKind, Found, Operation, Read};
+
+use crate::command::requests::{ask_then, of_values, request};
+use crate::glob;
+use crate::keyspace::cursors::Foreign;
+use crate::keyspace::dump::score_of;
+use crate::node::Node;
+use crate::request::arguments::Arguments;
+use crate::request::session::Session;
+use crate::resp::{DoubleText, Reply, parse_integer};
+use crate::runtime::gather::Step;
+
+/// So many items, none of them longer, Redis keeps packed, and returns at once.
+const SMALL_ITEMS: usize = 128;
+const SMALL_BYTES: usize = 64;
+
+/// What is scanned.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Collection {
+    Set,
+    Hash,
+    Sorted,
+}
+
+impl Collection {
+    fn kind(self) -> CellKind {
+        match self {
+            Collection::Set => CellKind::Member,
+            Collection::Hash => CellKind::Field,
+            Collection::Sorted => CellKind::Score,
+        }
+    }
+}
+
+/// `key cursor [MATCH pattern] [COUNT n] [NOVALUES]`
+pub(crate) fn scan(arguments: &Arguments<'_>, session: &Session, node: &Arc<Node>, of: Collection) -> Step {
+    let cursor = std::str::from_utf8(arguments.get(2)).ok().and_then(|text| text.parse::<u64>().ok());
+    let Some(cursor) = cursor else { return Reply::error("ERR invalid cursor").into() };
+    let (mut pattern, mut count, mut with_values, mut at) = (None, 10_u32, of != Collection::Set, 3);
+    while at < arguments.len() {
+        let follows = at + 1 < arguments.len();
+        if arguments.is(at, "MATCH") && follows {
+            pattern = Some(arguments.get(at + 1).to_vec());
+        } else if arguments.is(at, "COUNT") && follows {
+            let Some(number) = parse_integer(arguments.get(at + 1)) else { return Reply::not_an_integer().into() };
+            match u64::try_from(number) {
+                Ok(number) if number > 0 => count = number.min(1_000_000) as u32,
+                _ => return Reply::syntax_error().into(),
+            }
+        } else if arguments.is(at, "NOVALUES") && of == Collection::Hash {
+            with_values = false;
+            at -= 1;
+        } else {
+            return Reply::syntax_error().into();
+        }
+        at += 2;
+    }
+    let name = match node.cursors.name(cursor, arguments.get(1)) {
+        Ok(name) => name,
+        Err(Foreign) => {
+            let why = "ERR invalid cursor: another node has given it; go on there, or begin with 0";
+            return Reply::error(why).into();
+        }
+    };
+    let read = move |name, count| Operation::Read(Read::After { kind: of.kind(), name, count });
+    let asked = of_values(request(session, node, arguments.get(1), read(name.map(ByteString), count)));
+    let (key, mut more, showing) = (arguments.get(1).to_vec(), asked.clone(), Showing { pattern, with_values });
+    ask_then(asked, node, move |found, node| {
+        let Some(mut page) = page_of(&found, of) else { return Reply::wrong_type().into() };
+        let Some((last, _)) = page.last().filter(|_| page.len() == count as usize) else {
+            return showing.reply(page, 0).into();
+        };
+        let last = last.clone();
+        if cursor > 0 || page.len() > SMALL_ITEMS || !is_small(&page) {
+            return showing.reply(page, node.cursors.keep(&key, &last)).into();
+        }
+        more.operation = read(Some(ByteString(last.clone())), (SMALL_ITEMS + 1 - page.len()) as u32);
+        ask_then(more, node, move |found, node| match page_of(&found, of) {
+            Some(rest) if page.len() + rest.len() <= SMALL_ITEMS && is_small(&rest) => {
+                page.extend(rest);
+                showing.reply(page, 0).into()
+            }
+            _ => showing.reply(page, node.cursors.keep(&key, &last)).into(),
+        })
+    })
+}
+
+/// Names with values.
+type Page = Vec<(Vec<u8>, Reply)>;
+
+/// Nothing: the key is of another type.
+fn page_of(found: &Found, of: Collection) -> Option<Page> {
+    let is_of_it = found.kind.is_none_or(|kind| kind == of.kind());
+    is_of_it.then(|| found.of(of.kind()).map(|(name, cell)| (name.to_vec(), value(cell, of))).collect())
+}
+
+/// Would Redis keep these packed?
+fn is_small(page: &Page) -> bool {
+    let bytes = |value: &Reply| if let Reply::Bulk(value) = value { value.len() } else { 0 };
+    page.iter().all(|(name, value)| name.len() <= SMALL_BYTES && bytes(value) <= SMALL_BYTES)
+}
+
+/// What is shown of a page.
+struct Showing {
+    pattern: Option<Vec<u8>>,
+    with_values: bool,
+}
+
+impl Showing {
+    fn reply(&self, page: Page, next: u64) -> Reply {
+        let matches = |name: &[u8]| self.pattern.as_ref().is_none_or(|pattern| glob::matches(pattern, name));
+        let mut items = Vec::new();
+        for (name, value) in page.into_iter().filter(|(name, _)| matches(name)) {
+            items.push(Reply::bulk(name));
+            if self.with_values {
+                items.push(value);
+            }
+        }
+        Reply::Array(vec![Reply::bulk(next.to_string()), Reply::Array(items)])
+    }
+}
+
+fn value(cell: &replica::CellState, of: Collection) -> Reply {
+    match of {
+        Collection::Set => Reply::Null,
+        Collection::Sorted => Reply::copied(DoubleText::new(score_of(&cell.live).unwrap_or(0.0)).as_bytes()),
+        Collection::Hash => crdt::reading::winner(&cell.live).map(std::borrow::Cow::into_owned).into(),
+    }
+}

@@ -1,0 +1,451 @@
+//! Streams: a cell per entry, in the order of their ids. What is added at once on two sides of a partition is all kept;
+//! an entry that comes late stands where its id says, and `DOT.XREAD` shows it all the same.
+
+pub(crate) mod groups;
+pub(crate) mod info;
+pub(crate) mod pending;
+mod writes;
+
+use std::ops::ControlFlow;
+use std::sync::Arc;
+use std::time::Duration;
+
+use crdt::reading;
+use replica::{Answer, CellKind, CellState, Context, Found, Keys, Operation, Read, Request, Start};
+use tokio::time::{Instant, timeout_at};
+
+use crate::command::data::blocking::{AGAIN, AGAIN_IF_SEEN, sees_all};
+use crate::command::data::streams::writes::{xadd, xdel, xtrim};
+use crate::command::requests::{check_name, read_kind, request, request_with};
+use crate::command::{
+    Command, IN_TURN, KeyPlaces, ONE_KEY, READ_FAST, READ_IN_TURN, REMOVE, REMOVE_FAST, WRITE_FAST, here, there,
+};
+use crate::keyspace::stream::{EntryId, unpack};
+use crate::node::Node;
+use crate::request::arguments::Arguments;
+use crate::request::error::Refused;
+use crate::request::error::refusal;
+use crate::request::session::{Quorums, Session};
+use crate::request::session_clock::Seen;
+use crate::request::values::of_kind;
+use crate::resp::{Reply, parse_integer};
+use crate::runtime::gather::Step;
+
+const GROUP: &str = "stream";
+/// How many entries are asked for at once.
+const PAGE_ENTRIES: u32 = 1_000;
+
+pub(crate) static COMMANDS: &[Command] = &[
+    there(
+        "XADD",
+        -5,
+        WRITE_FAST,
+        ONE_KEY,
+        GROUP,
+        "Adds an entry behind the last; on two sides of a partition both.",
+        xadd,
+    ),
+    there("XTRIM", -4, REMOVE, ONE_KEY, GROUP, "Removes the oldest entries.", xtrim),
+    there("XDEL", -3, REMOVE_FAST, ONE_KEY, GROUP, "Removes entries.", xdel),
+    here("XLEN", 2, READ_FAST, ONE_KEY, GROUP, "How many entries.", xlen),
+    here("XRANGE", -4, READ_IN_TURN, ONE_KEY, GROUP, "Entries from one id to another.", xrange),
+    here("XREVRANGE", -4, READ_IN_TURN, ONE_KEY, GROUP, "Entries from one id down to another.", xrevrange),
+    here(
+        "XREAD",
+        -4,
+        &["readonly", "blocking", "movablekeys", IN_TURN],
+        KeyPlaces::Streams,
+        GROUP,
+        "Entries behind an id, of several streams; may wait for some.",
+        xread,
+    ),
+    here(
+        "DOT.XREAD",
+        3,
+        &["readonly", "noscript", IN_TURN],
+        ONE_KEY,
+        "dot",
+        "key cursor: entries the cursor has not seen, wherever they stand, and the next cursor.",
+        dot_xread,
+    ),
+];
+
+fn invalid_id() -> Reply {
+    Reply::error("ERR Invalid stream ID specified as stream command argument")
+}
+
+/// Entries that a cell shows: one, unless two sides of a partition were told to use the same id.
+fn shown(id: EntryId, cell: &CellState) -> std::vec::IntoIter<Reply> {
+    shown_but(id, cell, &Context::new())
+}
+
+/// The same, but for those that were seen.
+fn shown_but(id: EntryId, cell: &CellState, seen: &Context) -> std::vec::IntoIter<Reply> {
+    let siblings: Vec<Reply> = reading::siblings(&cell.live)
+        .into_iter()
+        .filter(|sibling| !seen.contains(sibling.dot))
+        .filter_map(|sibling| {
+            let fields = unpack(&sibling.value)?.into_iter().map(|part| Reply::bulk(part.0)).collect();
+            Some(Reply::Array(vec![Reply::bulk(id.to_string()), Reply::Array(fields)]))
+        })
+        .collect();
+    siblings.into_iter()
+}
+
+/// Entries found, in the order of their ids.
+fn entries(found: &Found) -> impl DoubleEndedIterator<Item = (EntryId, &CellState)> {
+    let all: Vec<_> =
+        found.of(CellKind::Entry).filter_map(|(name, cell)| Some((EntryId::from_name(name)?, cell))).collect();
+    all.into_iter()
+}
+
+fn length(keys: &Keys<'_, '_>, key: &[u8]) -> Result<u64, Refused> {
+    Ok(of_kind(keys, key, CellKind::Entry, &Read::Summary)?.counts.of(CellKind::Entry))
+}
+
+fn last_id(keys: &Keys<'_, '_>, key: &[u8]) -> Result<Option<EntryId>, Refused> {
+    let mut last = None;
+    keys.walk(key, CellKind::Entry, Start::Last, &mut |name, _| {
+        last = EntryId::from_name(name);
+        ControlFlow::Break(())
+    })?;
+    Ok(last)
+}
+
+fn xlen(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
+    read_kind(session, node, arguments.get(1), Read::Summary, CellKind::Entry, |found| {
+        Reply::Integer(found.counts.of(CellKind::Entry) as i64)
+    })
+}
+
+/// Entries between two ids, both included, one page after the other.
+struct Ranging {
+    key: Vec<u8>,
+    quorums: Quorums,
+    from: EntryId,
+    upto: EntryId,
+    is_back: bool,
+    /// How many more are wanted.
+    wanted: u64,
+    shown: Vec<Reply>,
+}
+
+impl Ranging {
+    fn ask(mut self, node: &Arc<Node>) -> Step {
+        if self.wanted == 0 || self.from > self.upto {
+            return Reply::Array(self.shown).into();
+        }
+        let count = u32::try_from(self.wanted).unwrap_or(u32::MAX).min(PAGE_ENTRIES);
+        let name = |id: Option<EntryId>| id.map(EntryId::name);
+        let read = if self.is_back {
+            Read::Before { kind: CellKind::Entry, name: name(self.upto.next()), count }
+        } else {
+            Read::After { kind: CellKind::Entry, name: name(self.from.previous()), count }
+        };
+        let asked = request_with(self.quorums, node, &self.key, Operation::Read(read));
+        Step::ask_one(asked, move |answer, node| {
+            let found = match answer {
+                Answer::Found(found) if found.kind.is_none_or(|kind| kind == CellKind::Entry) => found,
+                Answer::Found(_) => return Reply::wrong_type().into(),
+                other => return refusal(&other, node).into(),
+            };
+            let mut page: Vec<_> = entries(&found).collect();
+            let is_last = page.len() < count as usize;
+            if self.is_back {
+                page.reverse();
+            }
+            for (id, cell) in &page {
+                if self.wanted == 0 || !(self.from..=self.upto).contains(id) {
+                    self.wanted = 0;
+                    break;
+                }
+                if self.is_back {
+                    self.shown.extend(shown(*id, cell).rev());
+                } else {
+                    self.shown.extend(shown(*id, cell));
+                }
+                self.wanted -= 1;
+            }
+            let reached = page.last().map(|(id, _)| *id).filter(|_| !is_last);
+            match reached.and_then(|id| if self.is_back { id.previous() } else { id.next() }) {
+                Some(beyond) if self.is_back => self.upto = beyond,
+                Some(beyond) => self.from = beyond,
+                None => return Reply::Array(self.shown).into(),
+            }
+            self.ask(node)
+        })
+    }
+}
+
+fn xrange(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
+    range(arguments, session, node, false).unwrap_or_else(|refused| refused.at_once(node))
+}
+
+fn xrevrange(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
+    range(arguments, session, node, true).unwrap_or_else(|refused| refused.at_once(node))
+}
+
+fn range(arguments: &Arguments<'_>, session: &Session, node: &Arc<Node>, is_back: bool) -> Result<Step, Refused> {
+    let (from, upto) = if is_back { (3, 2) } else { (2, 3) };
+    let (from, upto) = (bound(arguments.get(from), 0)?, bound(arguments.get(upto), u64::MAX)?);
+    let wanted = match arguments.len() {
+        4 => u64::MAX,
+        6 if arguments.is(4, "COUNT") => u64::try_from(arguments.integer(5)?).unwrap_or(0),
+        _ => return Err(Reply::syntax_error().into()),
+    };
+    let key = arguments.get(1).to_vec();
+    check_name(node, &key)?;
+    if wanted == 0 || from > upto {
+        return Ok(read_kind(session, node, &key, Read::Summary, CellKind::Entry, move |found| match found.kind {
+            Some(_) if wanted == 0 => Reply::NullArray,
+            _ => Reply::Array(Vec::new()),
+        }));
+    }
+    Ok(Ranging { key, quorums: session.quorums, from, upto, is_back, wanted, shown: Vec::new() }.ask(node))
+}
+
+/// `-`, `+`, an id, or an id that is not meant itself. A first one without a number begins with its millisecond, a last
+/// one ends with it.
+fn bound(text: &[u8], seq: u64) -> Result<EntryId, Refused> {
+    match text {
+        b"-" => Ok(EntryId::MIN),
+        b"+" => Ok(EntryId::MAX),
+        [b'(', id @ ..] => {
+            let id = EntryId::parse(id, seq).ok_or_else(invalid_id)?;
+            let (inner, which) = if seq == 0 { (id.next(), "start") } else { (id.previous(), "end") };
+            Ok(inner.ok_or_else(|| Reply::error(format!("ERR invalid {which} ID for the interval")))?)
+        }
+        id => Ok(EntryId::parse(id, seq).ok_or_else(invalid_id)?),
+    }
+}
+
+/// A stream, and behind which of its ids; nothing: behind the last there is.
+type From = (Vec<u8>, Option<EntryId>);
+
+/// What XREAD was asked for.
+struct Reading {
+    streams: Vec<From>,
+    count: u32,
+    quorums: Quorums,
+}
+
+impl Awaited for Reading {
+    fn keys(&self) -> Vec<Vec<u8>> {
+        self.streams.iter().map(|(key, _)| key.clone()).collect()
+    }
+
+    fn requests(&self, node: &Node) -> Vec<Request> {
+        let request = |(key, id): &From| {
+            let kind = CellKind::Entry;
+            let read = match id {
+                Some(id) => Read::After { kind, name: Some(id.name()), count: self.count },
+                None => Read::Before { kind, name: None, count: 1 },
+            };
+            request_with(self.quorums, node, key, Operation::Read(read))
+        };
+        self.streams.iter().map(request).collect()
+    }
+
+    /// What there is, and where the streams end of which only that was asked; an error in its place.
+    fn take(&mut self, answers: &[Answer], node: &Node) -> Result<Vec<(Reply, Reply)>, Reply> {
+        let mut read = Vec::new();
+        for ((key, id), answer) in self.streams.iter_mut().zip(answers) {
+            let found = match answer {
+                Answer::Found(found) if found.kind.is_none_or(|kind| kind == CellKind::Entry) => found,
+                Answer::Found(_) => return Err(Reply::wrong_type()),
+                other => return Err(refusal(other, node)),
+            };
+            if id.is_none() {
+                *id = Some(entries(found).next_back().map_or(EntryId::MIN, |(id, _)| id));
+                continue;
+            }
+            let entries: Vec<Reply> = entries(found).flat_map(|(id, cell)| shown(id, cell)).collect();
+            if !entries.is_empty() {
+                read.push((Reply::copied(key), Reply::Array(entries)));
+            }
+        }
+        Ok(read)
+    }
+}
+
+/// Reads that may wait for entries.
+trait Awaited: Sized + 'static {
+    /// The streams.
+    fn keys(&self) -> Vec<Vec<u8>>;
+
+    /// What to ask, and to ask again.
+    fn requests(&self, node: &Node) -> Vec<Request>;
+
+    /// What there is, by stream; an error in its place.
+    fn take(&mut self, answers: &[Answer], node: &Node) -> Result<Vec<(Reply, Reply)>, Reply>;
+}
+
+fn xread(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
+    match reading(arguments, session, node) {
+        Ok((reading, block_ms)) => begin(reading, block_ms, session, node),
+        Err(refused) => refused.at_once(node),
+    }
+}
+
+/// Asks for entries, and waits for some if there are none and that is wanted.
+fn begin(reading: impl Awaited, block_ms: Option<u64>, session: &Session, node: &Arc<Node>) -> Step {
+    begin_for((session.id, session.seen.clone()), reading, block_ms, node)
+}
+
+/// The same for this client, if there is one (else nothing waits).
+fn begin_for(
+    (client, seen): (u64, Option<Seen>),
+    mut reading: impl Awaited,
+    block_ms: Option<u64>,
+    node: &Arc<Node>,
+) -> Step {
+    let deadline = block_ms.filter(|ms| *ms > 0).map(|ms| Instant::now() + Duration::from_millis(ms));
+    let waits = block_ms.is_some() && client > 0;
+    Step::Ask(
+        reading.requests(node),
+        Box::new(move |answers, node| match reading.take(&answers, node) {
+            Err(refused) => refused.into(),
+            Ok(read) if !read.is_empty() => Reply::Keyed(read).into(),
+            Ok(_) if waits => {
+                let node = Arc::clone(node);
+                Step::Wait(Box::pin(async move { wait(reading, deadline, (client, seen.as_ref()), &node).await }))
+            }
+            Ok(_) => Reply::NullArray.into(),
+        }),
+    )
+}
+
+/// How long `BLOCK` says to wait, in milliseconds.
+fn block_ms(text: &[u8]) -> Result<u64, Refused> {
+    let ms = parse_integer(text).ok_or_else(|| Reply::error("ERR timeout is not an integer or out of range"))?;
+    Ok(u64::try_from(ms).map_err(|_| Reply::error("ERR timeout is negative"))?)
+}
+
+/// A stream and an id, as they were given.
+type Named<'a> = (&'a [u8], &'a [u8]);
+
+/// `key .. id ..` behind the word STREAMS.
+fn streams_behind<'a>(arguments: &Arguments<'a>, at: usize) -> Result<Vec<Named<'a>>, Refused> {
+    let rest = arguments.len().saturating_sub(at + 1);
+    if rest == 0 {
+        return Err(Reply::syntax_error().into());
+    }
+    if rest % 2 == 1 {
+        let text = "ERR Unbalanced XREAD list of streams: for each stream key an ID or '$' must be specified.";
+        return Err(Reply::error(text).into());
+    }
+    let (first, count) = (at + 1, rest / 2);
+    Ok((first..first + count).map(|at| (arguments.get(at), arguments.get(at + count))).collect())
+}
+
+fn reading(arguments: &Arguments<'_>, session: &Session, node: &Node) -> Result<(Reading, Option<u64>), Refused> {
+    let (mut at, mut count, mut block) = (1, PAGE_ENTRIES, None);
+    while at < arguments.len() && !arguments.is(at, "STREAMS") {
+        if at + 1 >= arguments.len() {
+            return Err(Reply::syntax_error().into());
+        }
+        if arguments.is(at, "GROUP") {
+            let text = "ERR The GROUP option is only supported by XREADGROUP. You called XREAD instead.";
+            return Err(Reply::error(text).into());
+        }
+        if arguments.is(at, "COUNT") {
+            let given = arguments.integer(at + 1)?;
+            count = u32::try_from(given).ok().filter(|count| *count > 0).unwrap_or(u32::MAX);
+        } else if arguments.is(at, "BLOCK") {
+            block = Some(block_ms(arguments.get(at + 1))?);
+        } else {
+            return Err(Reply::syntax_error().into());
+        }
+        at += 2;
+    }
+    let mut streams = Vec::new();
+    for (key, id) in streams_behind(arguments, at)? {
+        check_name(node, key)?;
+        let id = match id {
+            b"$" => None,
+            b">" => {
+                let text = "ERR The > ID can be specified only when calling XREADGROUP using the GROUP <group> <consumer> option.";
+                return Err(Reply::error(text).into());
+            }
+            id => Some(EntryId::parse(id, 0).ok_or_else(invalid_id)?),
+        };
+        streams.push((key.to_vec(), id));
+    }
+    Ok((Reading { streams, count, quorums: session.quorums }, block))
+}
+
+async fn wait(
+    mut reading: impl Awaited,
+    deadline: Option<Instant>,
+    (client, seen): (u64, Option<&Seen>),
+    node: &Arc<Node>,
+) -> Reply {
+    let keys = reading.keys();
+    let waiting = node.waiting_clients.enter(&keys, client, None);
+    loop {
+        let asked: Vec<_> = reading.requests(node).into_iter().map(|request| Seen::ask(seen, node, request)).collect();
+        let mut answers = Vec::with_capacity(asked.len());
+        for answer in asked {
+            answers.push(answer.await);
+        }
+        match reading.take(&answers, node) {
+            Err(refused) => return refused,
+            Ok(read) if !read.is_empty() => return Reply::Keyed(read),
+            Ok(_) => {}
+        }
+        if let Some(reply) = waiting.is_let_go(Reply::NullArray) {
+            return reply;
+        }
+        if deadline.is_some_and(|deadline| Instant::now() >= deadline) {
+            return Reply::NullArray;
+        }
+        let again = Instant::now() + if sees_all(&keys, node) { AGAIN_IF_SEEN } else { AGAIN };
+        // Whoever is woken at the last moment looks once more.
+        let _ = timeout_at(deadline.map_or(again, |deadline| deadline.min(again)), waiting.changed()).await;
+    }
+}
+
+/// The cursor is a session's text and a mark of the key: all that was seen of the partition, so that an entry that
+/// comes late is news wherever it stands. O(entries).
+fn dot_xread(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
+    let (key, cursor) = (arguments.get(1), Seen::default());
+    if let Err(refused) = check_name(node, key) {
+        return refused.into();
+    }
+    if !session.has_connection() {
+        return Reply::error("ERR DOT.XREAD is for a connection, not for a script or a transaction").into();
+    }
+    let mark = format!(".{:08x}", crc32fast::hash(key));
+    if let Err(why) = go_on(&cursor, arguments.get(2), mark.as_bytes()) {
+        return Reply::error(format!("BADCONTEXT {why}")).into();
+    }
+    let mut asked = request(session, node, key, Operation::Read(Read::All));
+    cursor.demand(&mut asked);
+    let (before, partition) = (asked.session.clone().unwrap_or_default(), asked.partition);
+    Step::ask_one(asked, move |answer, node| {
+        cursor.learn(partition, &answer);
+        let found = match &answer {
+            Answer::Found(found) if found.kind.is_none_or(|kind| kind == CellKind::Entry) => found,
+            Answer::Found(_) => return Reply::wrong_type().into(),
+            other => return refusal(other, node).into(),
+        };
+        let entries = entries(found).flat_map(|(id, cell)| shown_but(id, cell, &before)).collect();
+        match cursor.to_text() {
+            Ok(text) => Reply::map([
+                (Reply::copied(b"cursor"), Reply::bulk(text + &mark)),
+                (Reply::copied(b"entries"), Reply::Array(entries)),
+            ])
+            .into(),
+            Err(why) => Reply::error(format!("ERR {why}")).into(),
+        }
+    })
+}
+
+/// Takes a cursor in: the text of what was seen, and the mark of its key.
+fn go_on(cursor: &Seen, text: &[u8], mark: &[u8]) -> Result<(), String> {
+    match text.strip_suffix(mark) {
+        _ if text == b"-" => Ok(()),
+        Some(text) => cursor.join_text(text),
+        None => Err("this is no cursor of this stream".to_owned()),
+    }
+}

@@ -1,0 +1,460 @@
+//! Consumer groups: each entry of a stream is given to one of those who read, until somebody acknowledges it.
+//!
+//! They are carried out where the stream is coordinated. What is noted of them is [`group`](crate::keyspace::stream::group)'s.
+
+use std::ops::ControlFlow;
+use std::sync::Arc;
+
+use replica::{Answer, ByteString, CellId, CellKind, Context, Keys, Operation, Read, Request};
+
+use crate::command::data::streams::{
+    Awaited, GROUP, PAGE_ENTRIES, begin, begin_for, invalid_id, last_id, length, shown,
+};
+use crate::command::procedures::{self, Call};
+use crate::command::requests::{CELLS_TIMES_KEY_BYTES, check_name, request_with};
+use crate::command::{Command, IN_TURN, KeyPlaces, SECOND, WRITE, here, there};
+use crate::keyspace::stream::EntryId;
+use crate::keyspace::stream::group::{Delivery, Group, Notes, groups};
+use crate::keyspace::stream::progress::Marks;
+use crate::node::Node;
+use crate::node::budget::Budget;
+use crate::request::arguments::Arguments;
+use crate::request::error::{Done, Refused, refusal};
+use crate::request::session::{LastWrite, Quorums, Session};
+use crate::resp::Reply;
+use crate::runtime::gather::Step;
+
+pub(in crate::command) static COMMANDS: &[Command] = &[
+    there(
+        "XGROUP",
+        -2,
+        WRITE,
+        SECOND,
+        GROUP,
+        "CREATE, SETID, DESTROY, CREATECONSUMER, DELCONSUMER: who shares the entries of a stream.",
+        xgroup,
+    ),
+    here(
+        "XREADGROUP",
+        -7,
+        &["write", "blocking", "movablekeys", IN_TURN],
+        KeyPlaces::Streams,
+        GROUP,
+        "Entries that nobody of a group was given yet, or those that a consumer has not acknowledged; may wait.",
+        xreadgroup,
+    )
+    .and_there(xreadgroup_there),
+];
+
+pub(super) fn no_such_group(group: &Group<'_>) -> Refused {
+    let [key, name] = [group.key, group.name].map(String::from_utf8_lossy);
+    Reply::error(format!("NOGROUP No such key '{key}' or consumer group '{name}'")).into()
+}
+
+/// The group of the first two arguments behind the command, if there is such a one.
+pub(super) fn group_of<'a>(
+    arguments: &Arguments<'a>,
+    keys: &Keys<'_, '_>,
+    node: &Node,
+) -> Result<Option<Group<'a>>, Refused> {
+    let group = Group { key: arguments.get(1), name: arguments.get(2) };
+    check_name(node, group.name)?;
+    length(keys, group.key)?;
+    Ok(group.progress(keys)?.map(|_| group))
+}
+
+/// An entry as a client is shown it; nothing if it is gone.
+pub(super) fn entry(id: EntryId, key: &[u8], keys: &Keys<'_, '_>) -> Result<Option<Reply>, Refused> {
+    let cell = CellId { kind: CellKind::Entry, name: id.name().0 };
+    let found = keys.read(key, &Read::Cells(vec![cell.clone()]))?;
+    Ok(found.cell(&cell).and_then(|cell| shown(id, cell).next()))
+}
+
+// The groups themselves
+
+fn xgroup(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) -> Done {
+    let (what, len) = (arguments.word(1), arguments.len());
+    let takes = match what.as_str() {
+        "CREATE" | "SETID" => len >= 5,
+        "DESTROY" => len == 4,
+        "CREATECONSUMER" | "DELCONSUMER" => len == 5,
+        _ => {
+            return Err(
+                Reply::error(format!("ERR unknown subcommand '{}'. Try XGROUP HELP.", arguments.text(1))).into()
+            );
+        }
+    };
+    if !takes {
+        return Err(Reply::wrong_number_of_arguments(&format!("xgroup|{}", what.to_ascii_lowercase())).into());
+    }
+    let group = Group { key: arguments.get(2), name: arguments.get(3) };
+    check_name(node, group.name)?;
+    if what.ends_with("CONSUMER") {
+        check_name(node, arguments.get(4))?;
+    }
+    let (mut makes, mut at) = (false, 5);
+    if matches!(what.as_str(), "CREATE" | "SETID") {
+        while at < len {
+            at += match () {
+                () if arguments.is(at, "MKSTREAM") && what == "CREATE" => {
+                    makes = true;
+                    1
+                }
+                // It is counted anew whenever somebody asks.
+                () if arguments.is(at, "ENTRIESREAD") && at + 1 < len => match arguments.integer(at + 1)? {
+                    -1.. => 2,
+                    _ => return Err(Reply::error("ERR value for ENTRIESREAD must be positive or -1").into()),
+                },
+                () => {
+                    let text = format!(
+                        "ERR unknown subcommand or wrong number of arguments for '{}'. Try XGROUP HELP.",
+                        arguments.text(1)
+                    );
+                    return Err(Reply::error(text).into());
+                }
+            };
+        }
+    }
+    let is_there = length(keys, group.key)? > 0 || !groups(group.key, keys)?.is_empty();
+    if !is_there && !makes {
+        return Err(Reply::error(
+            "ERR The XGROUP subcommand requires the key to exist. Note that for CREATE you may want to use the MKSTREAM option to create an empty stream automatically.",
+        )
+        .into());
+    }
+    let from = || match arguments.get(4) {
+        b"$" => last_id(keys, group.key).map(|last| last.unwrap_or(EntryId::MIN)),
+        id => EntryId::parse(id, 0).ok_or_else(|| invalid_id().into()),
+    };
+    let progress = group.progress(keys)?;
+    let mut notes = Notes::default();
+    match what.as_str() {
+        "CREATE" => {
+            let from = from()?;
+            if progress.is_some() {
+                return Err(Reply::error("BUSYGROUP Consumer Group name already exists").into());
+            }
+            if !node.peers.all_have(replica::Capabilities::NOTES) {
+                let text =
+                    "ERR a node of this cluster is of an earlier release that has no consumer groups: upgrade it first";
+                return Err(Reply::error(text).into());
+            }
+            notes.marks(group.name, Marks::skipping(from, keys));
+            notes.has_groups();
+        }
+        "DESTROY" if progress.is_none() => return Ok(Reply::Integer(0)),
+        _ if progress.is_none() => return Err(no_consumer_group(&group).into()),
+        "SETID" => notes.marks(group.name, Marks::skipping(from()?, keys)),
+        "DESTROY" => {
+            group.forget(keys, &mut notes)?;
+            notes.write(group.key, keys)?;
+            return Ok(Reply::Integer(1));
+        }
+        "CREATECONSUMER" => {
+            if group.consumer(arguments.get(4), keys)?.is_some() {
+                return Ok(Reply::Integer(0));
+            }
+            notes.consumer(group.name, arguments.get(4), keys.now_ms());
+            notes.write(group.key, keys)?;
+            return Ok(Reply::Integer(1));
+        }
+        _ => {
+            let mut held = 0;
+            group.deliveries(EntryId::MIN, keys, &mut |id, delivery| {
+                if delivery.consumer.0 == arguments.get(4) {
+                    notes.settled(group.name, id);
+                    held += 1;
+                }
+                ControlFlow::Continue(())
+            })?;
+            notes.no_consumer(group.name, arguments.get(4));
+            notes.write(group.key, keys)?;
+            return Ok(Reply::Integer(held));
+        }
+    }
+    notes.write(group.key, keys)?;
+    Ok(Reply::ok())
+}
+
+/// What XGROUP and XINFO say of a group that is not there.
+pub(super) fn no_consumer_group(group: &Group<'_>) -> Reply {
+    let [key, name] = [group.key, group.name].map(String::from_utf8_lossy);
+    Reply::error(format!("NOGROUP No such consumer group '{name}' for key name '{key}'"))
+}
+
+// Reading
+
+/// What XREADGROUP was asked for.
+#[derive(Clone)]
+struct Wanted {
+    group: ByteString,
+    consumer: ByteString,
+    count: u64,
+    is_acknowledged: bool,
+    block_ms: Option<u64>,
+    /// Streams, and behind which id what the consumer has not acknowledged is wanted; nothing: what is new.
+    streams: Vec<(ByteString, Option<EntryId>)>,
+}
+
+impl Wanted {
+    fn parse(arguments: &Arguments<'_>) -> Result<Self, Refused> {
+        let (mut wanted, mut at, mut has_group) = (
+            Self {
+                group: ByteString::default(),
+                consumer: ByteString::default(),
+                count: PAGE_ENTRIES.into(),
+                is_acknowledged: false,
+                block_ms: None,
+                streams: Vec::new(),
+            },
+            1,
+            false,
+        );
+        while at < arguments.len() && !arguments.is(at, "STREAMS") {
+            let follow = arguments.len() - at - 1;
+            at += match () {
+                () if arguments.is(at, "NOACK") => {
+                    wanted.is_acknowledged = true;
+                    1
+                }
+                () if arguments.is(at, "GROUP") && follow >= 2 => {
+                    (wanted.group, wanted.consumer) = (arguments.get(at + 1).into(), arguments.get(at + 2).into());
+                    has_group = true;
+                    3
+                }
+                () if arguments.is(at, "COUNT") && follow >= 1 => {
+                    wanted.count = u64::try_from(arguments.integer(at + 1)?).unwrap_or(0);
+                    wanted.count = if wanted.count == 0 { u64::MAX } else { wanted.count };
+                    2
+                }
+                () if arguments.is(at, "BLOCK") && follow >= 1 => {
+                    wanted.block_ms = Some(crate::command::data::streams::block_ms(arguments.get(at + 1))?);
+                    2
+                }
+                () => return Err(Reply::syntax_error().into()),
+            };
+        }
+        let streams = crate::command::data::streams::streams_behind(arguments, at)?;
+        if !has_group {
+            return Err(Reply::error("ERR Missing GROUP option for XREADGROUP").into());
+        }
+        for (key, id) in streams {
+            let id = match id {
+                b">" => None,
+                b"$" => {
+                    return Err(Reply::error(
+                        "ERR The $ ID is meaningless in the context of XREADGROUP: you want to read the history of this consumer by specifying a proper ID, or use the > ID to get new messages. The $ ID would just return an empty result set.",
+                    )
+                    .into());
+                }
+                id => Some(EntryId::parse(id, 0).ok_or_else(invalid_id)?),
+            };
+            wanted.streams.push((key.into(), id));
+        }
+        Ok(wanted)
+    }
+
+    /// The same of one of its streams, as a command.
+    fn of_one(&self, (key, id): &(ByteString, Option<EntryId>)) -> Vec<ByteString> {
+        let word = |word: &str| ByteString::from(word.as_bytes());
+        let mut words = vec![word("XREADGROUP"), word("GROUP"), self.group.clone(), self.consumer.clone()];
+        if self.count < u64::MAX {
+            words.extend([word("COUNT"), word(&self.count.to_string())]);
+        } else {
+            words.extend([word("COUNT"), word("0")]);
+        }
+        if self.is_acknowledged {
+            words.push(word("NOACK"));
+        }
+        words.extend([word("STREAMS"), key.clone()]);
+        words.push(id.map_or_else(|| word(">"), |id| word(&id.to_string())));
+        words
+    }
+}
+
+/// Somebody of a group who waits for entries: each stream is asked where it is coordinated.
+struct Member {
+    wanted: Wanted,
+    quorums: Quorums,
+    last: LastWrite,
+}
+
+impl Member {
+    /// Asks each stream for its group; the reply is an error if one has none.
+    fn look_for_groups(&self, node: &Node) -> Step {
+        let look = |(key, _): &(ByteString, Option<EntryId>)| {
+            let call = Call::Command(vec![ByteString::from("XPENDING"), key.clone(), self.wanted.group.clone()]);
+            request_with(self.quorums, node, &key.0, Operation::Write(call.to_write()))
+        };
+        Step::ask_all(self.wanted.streams.iter().map(look).collect(), |answers, node| {
+            let refused = answers.iter().find_map(|answer| match answer {
+                Answer::Written(written) => match procedures::said(&written.said.0) {
+                    Reply::Error(why) if why.starts_with("NOGROUP") => {
+                        Some(Reply::error(format!("{why} in XREADGROUP with GROUP option")))
+                    }
+                    refused @ Reply::Error(_) => Some(refused),
+                    _ => None,
+                },
+                other => Some(refusal(other, node)),
+            });
+            refused.unwrap_or_else(Reply::ok)
+        })
+    }
+}
+
+impl Awaited for Member {
+    fn keys(&self) -> Vec<Vec<u8>> {
+        self.wanted.streams.iter().map(|(key, _)| key.0.clone()).collect()
+    }
+
+    fn requests(&self, node: &Node) -> Vec<Request> {
+        let request = |stream: &(ByteString, Option<EntryId>)| {
+            let call = Call::Command(self.wanted.of_one(stream));
+            request_with(self.quorums, node, &stream.0.0, Operation::Write(call.to_write()))
+        };
+        self.wanted.streams.iter().map(request).collect()
+    }
+
+    fn take(&mut self, answers: &[Answer], node: &Node) -> Result<Vec<(Reply, Reply)>, Reply> {
+        let mut read = Vec::new();
+        let mut first_refused = None;
+        for ((key, _), answer) in self.wanted.streams.iter().zip(answers) {
+            let Answer::Written(written) = answer else {
+                first_refused.get_or_insert(refusal(answer, node));
+                continue;
+            };
+            self.last.note([(key.0.clone(), written.own.context.clone())]);
+            match procedures::said(&written.said.0) {
+                Reply::Keyed(streams) => read.extend(streams),
+                refused @ Reply::Error(_) => drop(first_refused.get_or_insert(refused)),
+                _ => {}
+            }
+        }
+        // What some streams have given is given to nobody else.
+        first_refused.filter(|_| read.is_empty()).map_or(Ok(read), Err)
+    }
+}
+
+fn xreadgroup(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
+    let wanted = match Wanted::parse(arguments) {
+        Ok(wanted) => wanted,
+        Err(refused) => return refused.at_once(node),
+    };
+    let names = wanted.streams.iter().map(|(key, _)| key).chain([&wanted.group, &wanted.consumer]);
+    if let Some(refused) = names.map(|name| check_name(node, &name.0)).find_map(Result::err) {
+        return refused.into();
+    }
+    // The request for each stream repeats both names.
+    if let Err(refused) =
+        Budget::of(node).charge(wanted.streams.len() * (wanted.group.0.len() + wanted.consumer.0.len()))
+    {
+        return refused.into();
+    }
+    let block_ms = wanted.block_ms;
+    let member = Member { wanted, quorums: session.quorums, last: session.last_write.clone() };
+    if member.wanted.streams.len() == 1 {
+        return begin(member, block_ms, session, node);
+    }
+    // Nothing is given of any stream if one has no such group.
+    let client = (session.id, session.seen.clone());
+    member.look_for_groups(node).then(move |found, node| match found {
+        Reply::Error(_) => found.into(),
+        _ => begin_for(client, member, block_ms, node),
+    })
+}
+
+fn xreadgroup_there(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) -> Done {
+    let mut wanted = Wanted::parse(arguments)?;
+    [&wanted.group, &wanted.consumer].into_iter().try_for_each(|name| check_name(node, &name.0))?;
+    // Each delivery carries all three names.
+    let longest = wanted.streams.iter().map(|(key, _)| key.0.len()).max().unwrap_or(0);
+    let names = longest + wanted.group.0.len() + wanted.consumer.0.len();
+    wanted.count = wanted.count.min((CELLS_TIMES_KEY_BYTES / names.max(1)) as u64).max(1);
+    let groups = wanted.streams.iter().map(|(key, from)| (Group { key: &key.0, name: &wanted.group.0 }, *from));
+    let groups: Vec<_> = groups.collect();
+    let mut behind = Vec::with_capacity(groups.len());
+    for (group, _) in &groups {
+        length(keys, group.key)?;
+        behind.push(group.marks(keys)?.ok_or_else(|| {
+            let [key, name] = [group.key, group.name].map(String::from_utf8_lossy);
+            let text =
+                format!("NOGROUP No such key '{key}' or consumer group '{name}' in XREADGROUP with GROUP option");
+            Refused::from(Reply::error(text))
+        })?);
+    }
+    let mut read = Vec::new();
+    for ((group, from), marks) in groups.into_iter().zip(behind) {
+        let entries = match from {
+            Some(from) => history(&group, from, &wanted, keys)?,
+            None => news(&group, marks, &wanted, keys, node)?,
+        };
+        if from.is_some() || !entries.is_empty() {
+            read.push((Reply::copied(group.key), Reply::Array(entries)));
+        }
+    }
+    Ok(if read.is_empty() { Reply::NullArray } else { Reply::Keyed(read) })
+}
+
+/// Gives a consumer the next unread entries.
+fn news(
+    group: &Group<'_>,
+    marks: Marks,
+    wanted: &Wanted,
+    keys: &mut Keys<'_, '_>,
+    node: &Node,
+) -> Result<Vec<Reply>, Refused> {
+    let (mut ids, mut entries, mut dots, mut charged) = (Vec::new(), Vec::new(), Context::new(), Ok(()));
+    marks.walk_unread(group.key, keys, &node.searches, &mut |id, cell| {
+        ids.push(id);
+        dots.extend(cell.live.dots().copied());
+        let shown = shown(id, cell);
+        let bytes: usize = shown.as_slice().iter().map(Reply::size_bytes).sum();
+        entries.extend(shown);
+        charged = keys.set_charged_bytes(keys.charged_bytes() + bytes);
+        if charged.is_err() || ids.len() as u64 >= wanted.count {
+            ControlFlow::Break(())
+        } else {
+            ControlFlow::Continue(())
+        }
+    })?;
+    charged?;
+    let (mut notes, consumer, at_ms) = (Notes::default(), &wanted.consumer, keys.now_ms());
+    if let Some(newest) = ids.last() {
+        notes.marks(group.name, marks.advanced(*newest, &dots, keys));
+    }
+    if !ids.is_empty() || group.consumer(&consumer.0, keys)?.is_none() {
+        notes.consumer(group.name, &consumer.0, at_ms);
+    }
+    let delivery = Delivery { at_ms, times: 1, consumer: consumer.clone() };
+    ids.iter().filter(|_| !wanted.is_acknowledged).for_each(|id| notes.delivery(group.name, *id, &delivery));
+    notes.write(group.key, keys)?;
+    Ok(entries)
+}
+
+/// What a consumer was given and has not acknowledged; of what is gone only the id.
+fn history(group: &Group<'_>, from: EntryId, wanted: &Wanted, keys: &mut Keys<'_, '_>) -> Result<Vec<Reply>, Refused> {
+    let (mut held, mut notes, at_ms) = (Vec::new(), Notes::default(), keys.now_ms());
+    if let Some(from) = from.next() {
+        group.deliveries(from, keys, &mut |id, delivery| {
+            if delivery.consumer == wanted.consumer {
+                held.push((id, delivery));
+            }
+            if held.len() as u64 >= wanted.count { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
+        })?;
+    }
+    let mut entries = Vec::with_capacity(held.len());
+    for (id, delivery) in held {
+        entries.push(match entry(id, group.key, keys)? {
+            Some(entry) => {
+                notes.delivery(group.name, id, &Delivery { at_ms, times: delivery.times + 1, ..delivery });
+                entry
+            }
+            None => Reply::Array(vec![Reply::bulk(id.to_string()), Reply::NullArray]),
+        });
+    }
+    if group.consumer(&wanted.consumer.0, keys)?.is_none() {
+        notes.consumer(group.name, &wanted.consumer.0, at_ms);
+    }
+    notes.write(group.key, keys)?;
+    Ok(entries)
+}

@@ -1,0 +1,268 @@
+//! What the consumers of a group were given and have not acknowledged: it is shown, settled, and given to others.
+
+use std::ops::ControlFlow;
+use std::sync::Arc;
+
+use replica::Keys;
+
+use crate::command::data::streams::groups::{entry, group_of, no_such_group};
+use crate::command::data::streams::{GROUP, invalid_id};
+use crate::command::requests::{CELLS_TIMES_KEY_BYTES, check_cells_of, check_name};
+use crate::command::{Command, ONE_KEY, READ, REMOVE_FAST, looks, there};
+use crate::keyspace::stream::EntryId;
+use crate::keyspace::stream::group::{Delivery, Group, Notes};
+use crate::node::Node;
+use crate::request::arguments::Arguments;
+use crate::request::error::{Done, Refused};
+use crate::resp::{Reply, parse_integer};
+
+pub(in crate::command) static COMMANDS: &[Command] = &[
+    there("XACK", -4, REMOVE_FAST, ONE_KEY, GROUP, "Entries are done with; says how many.", xack),
+    looks("XPENDING", -3, READ, ONE_KEY, GROUP, "What a group was given and has not acknowledged.", xpending),
+    there("XCLAIM", -6, REMOVE_FAST, ONE_KEY, GROUP, "Gives entries to another consumer.", xclaim),
+    there(
+        "XAUTOCLAIM",
+        -6,
+        REMOVE_FAST,
+        ONE_KEY,
+        GROUP,
+        "Gives a consumer what others have held for long; says where to go on.",
+        xautoclaim,
+    ),
+];
+
+fn xack(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) -> Done {
+    let ids: Option<Vec<EntryId>> = arguments.skip(3).map(|id| EntryId::parse(id, 0)).collect();
+    let (group, ids) = (group_of(arguments, keys, node)?, ids.ok_or_else(invalid_id));
+    let Some(group) = group else { return Ok(Reply::Integer(0)) };
+    let mut notes = Notes::default();
+    ids?.into_iter().for_each(|id| notes.settled(group.name, id));
+    Ok(Reply::count(notes.write(group.key, keys)? as usize))
+}
+
+/// Milliseconds since a time, which the clock of another node may have told.
+pub(super) fn idle(now_ms: u64, at_ms: u64) -> Reply {
+    Reply::Integer(now_ms.saturating_sub(at_ms) as i64)
+}
+
+fn xpending(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) -> Done {
+    let (mut at, mut least_ms, len) = (3, 0, arguments.len());
+    if len > 3 && arguments.is(3, "IDLE") {
+        (least_ms, at) = (arguments.integer(4)?, 5);
+    }
+    let page = match len - at.min(len) {
+        0 if at == 3 => None,
+        3 | 4 => {
+            let count = arguments.integer(at + 2)?;
+            let (from, upto) = (
+                crate::command::data::streams::bound(arguments.get(at), 0)?,
+                crate::command::data::streams::bound(arguments.get(at + 1), u64::MAX)?,
+            );
+            Some((from, upto, usize::try_from(count).unwrap_or(0)))
+        }
+        _ => return Err(Reply::syntax_error().into()),
+    };
+    let named = Group { key: arguments.get(1), name: arguments.get(2) };
+    let group = group_of(arguments, keys, node)?.ok_or_else(|| no_such_group(&named))?;
+    let Some((from, upto, count)) = page else { return summary(&group, keys) };
+    let (mut pending, now_ms) = (Vec::new(), keys.now_ms());
+    let only = (len == at + 4).then(|| arguments.get(at + 3));
+    group.deliveries(from, keys, &mut |id, delivery| {
+        if id > upto || pending.len() >= count {
+            return ControlFlow::Break(());
+        }
+        let is_idle = now_ms.saturating_sub(delivery.at_ms) as i64 >= least_ms;
+        if is_idle && only.is_none_or(|only| delivery.consumer.0 == only) {
+            pending.push(Reply::Array(vec![
+                Reply::bulk(id.to_string()),
+                Reply::bulk(delivery.consumer.0),
+                idle(now_ms, delivery.at_ms),
+                Reply::Integer(delivery.times as i64),
+            ]));
+        }
+        ControlFlow::Continue(())
+    })?;
+    Ok(Reply::Array(pending))
+}
+
+/// How many entries a group has not acknowledged, the first and the last of them, and how many each consumer holds.
+fn summary(group: &Group<'_>, keys: &Keys<'_, '_>) -> Done {
+    let (mut ends, mut held) = (None, std::collections::BTreeMap::<Vec<u8>, usize>::new());
+    group.deliveries(EntryId::MIN, keys, &mut |id, delivery| {
+        ends = Some((ends.map_or(id, |(first, _)| first), id));
+        *held.entry(delivery.consumer.0).or_default() += 1;
+        ControlFlow::Continue(())
+    })?;
+    let Some((first, last)) = ends else {
+        return Ok(Reply::Array(vec![Reply::Integer(0), Reply::Null, Reply::Null, Reply::NullArray]));
+    };
+    let count = held.values().sum();
+    let each =
+        held.into_iter().map(|(name, count)| Reply::Array(vec![Reply::bulk(name), Reply::bulk(count.to_string())]));
+    let ends = [first, last].map(|id| Reply::bulk(id.to_string()));
+    Ok(Reply::Array([Reply::count(count)].into_iter().chain(ends).chain([Reply::Array(each.collect())]).collect()))
+}
+
+/// What becomes of a delivery that somebody else takes over.
+struct Claim {
+    at_ms: u64,
+    /// How often it counts as given; nothing: once more, or as often.
+    times: Option<u64>,
+    /// Is it made where there is none?
+    forces: bool,
+    /// Are only ids told? Then it does not count as given.
+    ids_only: bool,
+}
+
+/// The least time that a delivery must have lain idle, in milliseconds.
+fn least_idle(arguments: &Arguments<'_>, what: &str) -> Result<u64, Refused> {
+    let ms = parse_integer(arguments.get(4))
+        .ok_or_else(|| Refused::from(Reply::error(format!("ERR Invalid min-idle-time argument for {what}"))))?;
+    Ok(u64::try_from(ms).unwrap_or(0))
+}
+
+fn xclaim(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) -> Done {
+    let named = Group { key: arguments.get(1), name: arguments.get(2) };
+    let group = group_of(arguments, keys, node)?.ok_or_else(|| no_such_group(&named))?;
+    check_name(node, arguments.get(3))?;
+    check_cells_of(&[group.key, group.name, arguments.get(3)].concat(), arguments.len())?;
+    let (least_ms, now_ms, len) = (least_idle(arguments, "XCLAIM")?, keys.now_ms(), arguments.len());
+    let ids: Vec<EntryId> = arguments.skip(5).map_while(|id| EntryId::parse(id, 0)).collect();
+    let (mut claim, mut last) = (Claim { at_ms: now_ms, times: None, forces: false, ids_only: false }, None);
+    let mut at = 5 + ids.len();
+    while at < len {
+        let follow = len - at - 1;
+        at += match () {
+            () if arguments.is(at, "FORCE") => {
+                claim.forces = true;
+                1
+            }
+            () if arguments.is(at, "JUSTID") => {
+                claim.ids_only = true;
+                1
+            }
+            () if arguments.is(at, "IDLE") && follow >= 1 => {
+                let idle = arguments.natural(at + 1, "ERR Invalid IDLE option argument for XCLAIM")?;
+                claim.at_ms = now_ms.saturating_sub(idle);
+                2
+            }
+            () if arguments.is(at, "TIME") && follow >= 1 => {
+                claim.at_ms = arguments.natural(at + 1, "ERR Invalid TIME option argument for XCLAIM")?.min(now_ms);
+                2
+            }
+            () if arguments.is(at, "RETRYCOUNT") && follow >= 1 => {
+                claim.times = Some(arguments.natural(at + 1, "ERR Invalid RETRYCOUNT option argument for XCLAIM")?);
+                2
+            }
+            () if arguments.is(at, "LASTID") && follow >= 1 => {
+                last = Some(EntryId::parse(arguments.get(at + 1), 0).ok_or_else(invalid_id)?);
+                2
+            }
+            () => {
+                return Err(Reply::error(format!("ERR Unrecognized XCLAIM option '{}'", arguments.text(at))).into());
+            }
+        };
+    }
+    let (mut notes, mut claimed) = (Notes::default(), Vec::new());
+    for id in ids {
+        let delivery = group.delivery(id, keys)?;
+        let is_ripe = |delivery: &Delivery| now_ms.saturating_sub(delivery.at_ms) >= least_ms;
+        let Some(entry) = entry(id, group.key, keys)? else {
+            // What is gone needs nobody to acknowledge it.
+            if delivery.is_some() {
+                notes.settled(group.name, id);
+            }
+            continue;
+        };
+        if delivery.as_ref().map_or(claim.forces, is_ripe) {
+            claimed.push(take_over(id, entry, delivery, arguments.get(3), &claim, (&group, &mut notes)));
+        }
+    }
+    if let Some(last) = last
+        && group.progress(keys)?.is_some_and(|progress| progress.last < last)
+    {
+        notes.marks(group.name, crate::keyspace::stream::progress::Marks::skipping(last, keys));
+    }
+    if !claimed.is_empty() || group.consumer(arguments.get(3), keys)?.is_none() {
+        notes.consumer(group.name, arguments.get(3), now_ms);
+    }
+    notes.write(group.key, keys)?;
+    Ok(Reply::Array(claimed))
+}
+
+/// Notes that an entry is a consumer's now, and gives what that one is told.
+fn take_over(
+    id: EntryId,
+    entry: Reply,
+    delivery: Option<Delivery>,
+    consumer: &[u8],
+    claim: &Claim,
+    (group, notes): (&Group<'_>, &mut Notes),
+) -> Reply {
+    let before = delivery.map_or(1, |delivery| delivery.times);
+    let times = claim.times.unwrap_or(if claim.ids_only { before } else { before + 1 });
+    notes.delivery(group.name, id, &Delivery { at_ms: claim.at_ms, times, consumer: consumer.into() });
+    if claim.ids_only { Reply::bulk(id.to_string()) } else { entry }
+}
+
+fn xautoclaim(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) -> Done {
+    check_name(node, arguments.get(3))?;
+    let (least_ms, now_ms) = (least_idle(arguments, "XAUTOCLAIM")?, keys.now_ms());
+    let from = crate::command::data::streams::bound(arguments.get(5), 0)?;
+    let (mut count, mut ids_only, mut at) = (100, false, 6);
+    while at < arguments.len() {
+        at += match () {
+            () if arguments.is(at, "COUNT") && at + 1 < arguments.len() => {
+                let given = arguments.natural(at + 1, "ERR COUNT must be > 0")?;
+                count = usize::try_from(given).unwrap_or(usize::MAX);
+                2
+            }
+            () if arguments.is(at, "JUSTID") => {
+                ids_only = true;
+                1
+            }
+            () => return Err(Reply::syntax_error().into()),
+        };
+    }
+    if count == 0 {
+        return Err(Reply::error("ERR COUNT must be > 0").into());
+    }
+    let named = Group { key: arguments.get(1), name: arguments.get(2) };
+    let group = group_of(arguments, keys, node)?.ok_or_else(|| no_such_group(&named))?;
+    let names = group.key.len() + group.name.len() + arguments.get(3).len();
+    count = count.min(CELLS_TIMES_KEY_BYTES / names.max(1)).max(1);
+    // So many are looked at, as in Redis, however few of them are ripe.
+    let (mut seen, mut next) = (Vec::new(), None);
+    group.deliveries(from, keys, &mut |id, delivery| {
+        if seen.len() >= count.saturating_mul(10) {
+            next = Some(id);
+            return ControlFlow::Break(());
+        }
+        seen.push((id, delivery));
+        ControlFlow::Continue(())
+    })?;
+    let claim = Claim { at_ms: now_ms, times: None, forces: false, ids_only };
+    let (mut notes, mut claimed, mut gone) = (Notes::default(), Vec::new(), Vec::new());
+    for (id, delivery) in seen {
+        if claimed.len() + gone.len() >= count {
+            next = Some(id);
+            break;
+        }
+        match entry(id, group.key, keys)? {
+            None => {
+                notes.settled(group.name, id);
+                gone.push(Reply::bulk(id.to_string()));
+            }
+            Some(entry) if now_ms.saturating_sub(delivery.at_ms) >= least_ms => {
+                claimed.push(take_over(id, entry, Some(delivery), arguments.get(3), &claim, (&group, &mut notes)));
+            }
+            Some(_) => {}
+        }
+    }
+    if !claimed.is_empty() || group.consumer(arguments.get(3), keys)?.is_none() {
+        notes.consumer(group.name, arguments.get(3), now_ms);
+    }
+    notes.write(group.key, keys)?;
+    let next = Reply::bulk(next.unwrap_or(EntryId::MIN).to_string());
+    Ok(Reply::Array(vec![next, Reply::Array(claimed), Reply::Array(gone)]))
+}

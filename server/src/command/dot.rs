@@ -1,0 +1,13 @@
+//! The `DOT.*` commands: siblings, quorums and cluster administration.
+
+pub(crate) mod anti_entropy;
+pub(super) mod buckets;
+pub(super) mod causal;
+pub(super) mod coverage;
+mod explain;
+pub(crate) mod export;
+pub(super) mod faults;
+pub(super) mod layout;
+pub(crate) mod modes;
+pub(super) mod status;
+pub(super) mod with;

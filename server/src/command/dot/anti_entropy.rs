@@ -1,0 +1,84 @@
+//! What nodes lack of each other, and the scrub that finds what is damaged.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use replica::{Answer, NodeId, Operation};
+
+use crate::command::requests::everywhere;
+use crate::command::{Command, NO_KEYS, here};
+use crate::node::Node;
+use crate::request::arguments::Arguments;
+use crate::request::session::Session;
+use crate::resp::Reply;
+use crate::runtime::gather::Step;
+
+pub(crate) static COMMANDS: &[Command] = &[
+    here(
+        "DOT.ENTROPY",
+        1,
+        &["readonly", "admin"],
+        NO_KEYS,
+        "dot",
+        "What this node and each other lack of one another, in events.",
+        entropy,
+    ),
+    here(
+        "DOT.SCRUB",
+        1,
+        &["admin"],
+        NO_KEYS,
+        "dot",
+        "Reads everything this node has, in the background, and sets right what is damaged.",
+        scrub,
+    ),
+];
+
+/// Who answers and lacks so many events is not up to date, however much is being written.
+pub(crate) const BEHIND_EVENTS: u64 = 10_000;
+
+/// What a node and this one lack of each other, in events, over all partitions.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Lack {
+    /// Events it lacks, by its last word.
+    pub(crate) there: u64,
+    /// Events it has that this node lacks.
+    pub(crate) here: u64,
+    partitions: u64,
+}
+
+/// The same, per node.
+pub(crate) fn lacks(answers: &[Answer]) -> BTreeMap<NodeId, Lack> {
+    let mut sums: BTreeMap<NodeId, Lack> = BTreeMap::new();
+    for answer in answers {
+        let Answer::Entropy(peers) = answer else { continue };
+        for peer in peers {
+            let lack = sums.entry(peer.node).or_default();
+            lack.there = lack.there.saturating_add(peer.missing_there);
+            lack.here = lack.here.saturating_add(peer.missing_here);
+            lack.partitions += u64::from(peer.missing_there > 0 || peer.missing_here > 0);
+        }
+    }
+    sums
+}
+
+fn entropy(_: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
+    Step::ask_all(everywhere(session, node, &Operation::Entropy), |answers, node| {
+        let view = node.view();
+        let described = lacks(&answers).into_iter().map(|(other, Lack { there, here, partitions })| {
+            Reply::map([
+                (Reply::copied(b"node"), Reply::bulk(view.name(other))),
+                (Reply::copied(b"missing-there"), Reply::Integer(there as i64)),
+                (Reply::copied(b"missing-here"), Reply::Integer(here as i64)),
+                (Reply::copied(b"partitions-differing"), Reply::Integer(partitions as i64)),
+            ])
+        });
+        Reply::Array(described.collect())
+    })
+}
+
+fn scrub(_: &Arguments<'_>, _: &mut Session, node: &Arc<Node>) -> Step {
+    node.scrubs.begin();
+    node.tell_all(&replica::Event::Scrub);
+    Reply::ok().into()
+}

@@ -1,0 +1,510 @@
+//! What concurrency did, to be seen and steered: siblings, contexts, conflicts.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use crdt::reading;
+use crdt::rules::Ttls;
+use replica::{Answer, ByteString, CellId, CellKind, CellState, Found, Keys, Observed, Operation, Read, Write};
+use tokio::time::{Instant, timeout_at};
+
+use crate::command::data::blocking::AGAIN;
+use crate::command::data::expiry::Deadline;
+use crate::command::data::keys::{Listed, Walk};
+use crate::command::dot::{explain, modes};
+use crate::command::requests::{CELLS_TIMES_KEY_BYTES, call, check_member, check_name, check_value, read, request};
+use crate::command::{Command, IN_TURN, NO_KEYS, ONE_KEY, WRITE, here, there};
+use crate::keyspace::merge_report::{dot_name, type_name};
+use crate::node::Node;
+use crate::request::arguments::{Arguments, parse_float};
+use crate::request::error::Done;
+use crate::request::error::refusal;
+use crate::request::session::Session;
+use crate::request::session_clock::Seen;
+use crate::request::values::of_kind;
+use crate::resp::{Reply, parse_integer};
+use crate::runtime::gather::Step;
+
+/// What the removal of a cell takes between nodes beside its names, about.
+const REMOVAL_BYTES: usize = 64;
+/// How many siblings one command writes.
+const VALUES_AT_ONCE: usize = 4_096;
+/// The same of what each of them has seen, in runs of events.
+const RUNS_AT_ONCE: usize = 1 << 20;
+
+pub(crate) static COMMANDS: &[Command] = &[
+    here(
+        "DOT.GET",
+        -2,
+        &["readonly"],
+        ONE_KEY,
+        "dot",
+        "key [FIELD f | MEMBER m]: the siblings, and the context to replace them with.",
+        get,
+    ),
+    here(
+        "DOT.SET",
+        -4,
+        &["write", "denyoom"],
+        ONE_KEY,
+        "dot",
+        "key context value [ALSO n value ..] [FIELD f] [EX s | PX ms | EXAT s | PXAT ms | KEEPTTL] [IFCURRENT] [XX]: replaces exactly what the context has seen.",
+        set,
+    )
+    .and_there(set_there),
+    here(
+        "DOT.DEL",
+        -3,
+        &["write"],
+        ONE_KEY,
+        "dot",
+        "key context [FIELD f | MEMBER m]: removes exactly what the context has seen.",
+        del,
+    ),
+    there(
+        "DOT.RESOLVE",
+        -3,
+        WRITE,
+        ONE_KEY,
+        "dot",
+        "key PICK n | LWW | MIN | MAX | BITOR | VALUE v [FIELD f], or key TYPE t: decides between the siblings, or the types, there are.",
+        resolve,
+    ),
+    here(
+        "DOT.POLL",
+        -4,
+        &["readonly", "noscript", "blocking", IN_TURN],
+        ONE_KEY,
+        "dot",
+        "key context ms [FIELD f | MEMBER m]: waits for something the context has not seen.",
+        poll,
+    ),
+    here(
+        "DOT.CONFLICTS",
+        -2,
+        &["readonly", IN_TURN],
+        NO_KEYS,
+        "dot",
+        "cursor [MATCH p] [COUNT n]: keys with siblings or several types.",
+        conflicts,
+    ),
+    here("DOT.TYPES", 2, &["readonly", "fast"], ONE_KEY, "dot", "key: every type that it was written as, the one that commands see first.", types),
+    here("DOT.EXPLAIN", 2, &["readonly"], ONE_KEY, "dot", "key: its owners, and where each stands.", explain::run),
+    here(
+        "DOT.MODE",
+        -1,
+        &["fast", IN_TURN],
+        NO_KEYS,
+        "dot",
+        "[OFF | PUSH | ATTR | STRICT]: contexts and siblings told before each reply about a string, or no such reply where there are any.",
+        modes::mode,
+    ),
+];
+
+/// `[FIELD f | MEMBER m]` and whatever else a command takes.
+struct Options {
+    cell: CellId,
+    also: Vec<ByteString>,
+    if_current: bool,
+    if_present: bool,
+    lifetime: Option<Lifetime>,
+}
+
+/// What a command says of how long a key lives.
+#[derive(Clone, Copy)]
+enum Lifetime {
+    /// As long as the argument at this place says.
+    Ends(Deadline, usize),
+    /// As long as it was to.
+    Stays,
+}
+
+impl Options {
+    /// The cell, for commands that take nothing else.
+    fn only_cell(self) -> Result<CellId, Reply> {
+        let is_plain = self.also.is_empty() && !self.if_current && !self.if_present && self.lifetime.is_none();
+        if is_plain { Ok(self.cell) } else { Err(Reply::syntax_error()) }
+    }
+}
+
+fn options(arguments: &Arguments<'_>, from: usize, node: &Node) -> Result<Options, Reply> {
+    let mut options =
+        Options { cell: CellId::value(), also: Vec::new(), if_current: false, if_present: false, lifetime: None };
+    let mut at = from;
+    while at < arguments.len() {
+        let follows = arguments.len() - at - 1;
+        if arguments.is(at, "FIELD") && follows > 0 {
+            options.cell = CellId::field(arguments.get(at + 1));
+            at += 2;
+        } else if arguments.is(at, "MEMBER") && follows > 0 {
+            options.cell = CellId::member(arguments.get(at + 1));
+            at += 2;
+        } else if arguments.is(at, "IFCURRENT") {
+            options.if_current = true;
+            at += 1;
+        } else if arguments.is(at, "XX") {
+            options.if_present = true;
+            at += 1;
+        } else if arguments.is(at, "ALSO") && follows > 0 {
+            let count = parse_integer(arguments.get(at + 1)).and_then(|count| usize::try_from(count).ok());
+            let count = count.filter(|count| *count < follows).ok_or_else(Reply::syntax_error)?;
+            if count >= VALUES_AT_ONCE {
+                return Err(Reply::error(format!("ERR DOT.SET takes up to {VALUES_AT_ONCE} values at once")));
+            }
+            options.also = (at + 2..at + 2 + count).map(|at| ByteString::from(arguments.get(at))).collect();
+            at += 2 + count;
+        } else if options.lifetime.is_some() {
+            return Err(Reply::syntax_error());
+        } else if arguments.is(at, "KEEPTTL") {
+            options.lifetime = Some(Lifetime::Stays);
+            at += 1;
+        } else {
+            let deadline = Deadline::of_word(&arguments.word(at)).filter(|_| follows > 0);
+            options.lifetime = Some(Lifetime::Ends(deadline.ok_or_else(Reply::syntax_error)?, at + 1));
+            at += 2;
+        }
+    }
+    check_member(node, &options.cell.name)?;
+    options.also.iter().try_for_each(|value| check_value(node, &value.0))?;
+    Ok(options)
+}
+
+fn get(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
+    let cell = match options(arguments, 2, node).and_then(Options::only_cell) {
+        Ok(cell) => cell,
+        Err(refused) => return refused.into(),
+    };
+    let (key, shared) = (arguments.get(1).to_vec(), Arc::clone(node));
+    let what = Read::Cells(either_member(&cell));
+    read(session, node, arguments.get(1), what, move |found| seen(&found, &key, &shown_member(cell, &found), &shared))
+}
+
+/// A member may be one of a set, or of a sorted set.
+fn either_member(cell: &CellId) -> Vec<CellId> {
+    let scored = (cell.kind == CellKind::Member).then(|| CellId::score(cell.name.as_slice()));
+    std::iter::once(cell.clone()).chain(scored).collect()
+}
+
+/// Which of both it is in what was found.
+fn shown_member(cell: CellId, found: &Found) -> CellId {
+    match (cell.kind, found.kind) {
+        (CellKind::Member, Some(CellKind::Score)) => CellId::score(cell.name),
+        _ => cell,
+    }
+}
+
+/// The siblings of a cell under their context; and the types of its key, if it has several at once.
+pub(crate) fn seen(found: &Found, key: &[u8], cell: &CellId, node: &Node) -> Reply {
+    let is_other_type = cell.kind == CellKind::Value && found.kind.is_some_and(|kind| kind != CellKind::Value);
+    let mut seen = match found.cell(cell) {
+        _ if is_other_type => Reply::wrong_type(),
+        Some(state) => answer(node.seals.seal(&Observed::of(state), key, cell), siblings(&state.live, cell, node)),
+        None => answer(Reply::Null, Vec::new()),
+    };
+    if found.kinds_present > 1 {
+        let types: Vec<&str> = found.kinds().map(type_name).collect();
+        match &mut seen {
+            Reply::Map(pairs) => {
+                pairs.push((Reply::copied(b"types"), Reply::array(types.into_iter().map(str::to_owned))))
+            }
+            Reply::Error(why) => *why += &format!(": it was written as {} at once", types.join(" and ")),
+            _ => {}
+        }
+    }
+    seen
+}
+
+fn answer(context: Reply, siblings: Vec<Reply>) -> Reply {
+    Reply::map([(Reply::copied(b"context"), context), (Reply::copied(b"siblings"), Reply::Array(siblings))])
+}
+
+fn siblings(live: &replica::Cell, cell: &CellId, node: &Node) -> Vec<Reply> {
+    let view = node.view();
+    let describe = |value: Reply, dot: &replica::Dot, at: crdt::Hlc| {
+        Reply::map([
+            (Reply::copied(b"value"), value),
+            (Reply::copied(b"dot"), Reply::bulk(dot_name(dot, &view))),
+            (Reply::copied(b"node"), Reply::bulk(view.name(dot.actor.node))),
+            (Reply::copied(b"at"), Reply::Integer(at.millis() as i64)),
+        ])
+    };
+    if cell.kind == CellKind::Member {
+        let adds = live.iter().filter(|(_, entry)| entry.content == crdt::Content::Member);
+        return adds.map(|(dot, entry)| describe(Reply::copied(&cell.name), dot, entry.at)).collect();
+    }
+    let found = reading::siblings(live).into_iter();
+    found.map(|sibling| describe(Reply::bulk(sibling.value.into_owned()), sibling.dot, sibling.at)).collect()
+}
+
+fn set(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
+    match Setting::parse(arguments, node) {
+        // A value and how long it lives are one batch, where the key is.
+        Ok(Setting { expires: Some(_), .. }) => call(arguments, session, node),
+        // It decides by what is there, which others may have to be asked for.
+        Ok(Setting { write: Write::PutIfCurrent(..), .. } | Setting { if_present: true, .. }) => {
+            call(arguments, session, node)
+        }
+        Ok(Setting { cell, write, .. }) => write_cell(arguments.get(1), cell, write, session, node),
+        Err(refused) => refused.into(),
+    }
+}
+
+/// What DOT.SET is to write.
+struct Setting {
+    cell: CellId,
+    write: Write,
+    expires: Option<(Deadline, usize)>,
+    /// Is it written only if the cell has a value?
+    if_present: bool,
+}
+
+impl Setting {
+    fn parse(arguments: &Arguments<'_>, node: &Node) -> Result<Self, Reply> {
+        check_value(node, arguments.get(3))?;
+        let Options { cell, also, if_current, if_present, lifetime } = options(arguments, 4, node)?;
+        if cell.kind == CellKind::Member {
+            return Err(Reply::error("ERR a member has no value: SADD adds it, DOT.DEL with MEMBER removes it"));
+        }
+        let expires = match lifetime {
+            Some(Lifetime::Ends(deadline, at)) => Some((deadline, at)),
+            Some(Lifetime::Stays) | None => None,
+        };
+        if expires.is_some() && cell.kind == CellKind::Field {
+            return Err(Reply::error("ERR a field does not end by itself: EXPIRE says how long its hash lives"));
+        }
+        let observed = Box::new(node.seals.unseal(arguments.get(2), arguments.get(1), &cell)?);
+        let values: Vec<ByteString> = std::iter::once(ByteString::from(arguments.get(3))).chain(also).collect();
+        // Each of them keeps what its author had seen, until everybody has it.
+        if values.len().saturating_mul(observed.context.stretches().count()) > RUNS_AT_ONCE {
+            return Err(Reply::error("ERR so many values cannot replace what was written by so many: write one first"));
+        }
+        let write = match if_current {
+            true => Write::PutIfCurrent(cell.clone(), values, observed),
+            false => Write::PutObserved(cell.clone(), values, observed),
+        };
+        Ok(Self { cell, write, expires, if_present })
+    }
+}
+
+fn set_there(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) -> Done {
+    let key = arguments.get(1);
+    let Setting { cell, write, expires, if_present } = Setting::parse(arguments, node)?;
+    let ends_ms = match expires {
+        Some((deadline, at)) => Some(deadline.parse(arguments, at, keys.now_ms(), "dot.set")?),
+        None => None,
+    };
+    if if_present && of_kind(keys, key, cell.kind, &Read::Cells(vec![cell.clone()]))?.of(cell.kind).next().is_none() {
+        return Ok(Reply::Null);
+    }
+    let written = keys.write(key, &write)?;
+    if let Some(ends_ms) = ends_ms {
+        expire_written(key, &written, ends_ms, keys)?;
+        keys.note(key, "expire");
+    }
+    Ok(Reply::Array(vec![node.seals.seal(&written.own, key, &cell), Reply::Integer(written.siblings as i64)]))
+}
+
+/// Gives a TTL to the values of a string that a write has made. Other siblings keep theirs.
+fn expire_written(
+    key: &[u8],
+    written: &replica::Written,
+    at_ms: u64,
+    keys: &mut Keys<'_, '_>,
+) -> Result<(), replica::Failure> {
+    let found = keys.read(key, &Read::Cells(vec![CellId::value()]))?;
+    let siblings = found.cell(&CellId::value()).into_iter().flat_map(|cell| cell.live.dots().copied());
+    keys.expire_only(key, &siblings.filter(|dot| written.own.context.contains(dot)).collect::<Vec<_>>(), at_ms)
+}
+
+/// For people at a prompt: replaces all siblings the coordinator sees with one value.
+fn resolve(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) -> Done {
+    let (key, how) = (arguments.get(1), arguments.word(2));
+    match (how.as_str(), arguments.len()) {
+        ("TYPE", 4) => return keep_type(key, &arguments.text(3), keys),
+        ("TYPE", _) => return Err(Reply::syntax_error().into()),
+        _ => {}
+    }
+    let takes = if how == "PICK" || how == "VALUE" { 1 } else { 0 };
+    let cell = match arguments.len() - (3 + takes).min(arguments.len()) {
+        0 => CellId::value(),
+        2 if arguments.is(3 + takes, "FIELD") => CellId::field(arguments.get(4 + takes)),
+        _ => return Err(Reply::syntax_error().into()),
+    };
+    check_member(node, &cell.name)?;
+    let found = of_kind(keys, key, cell.kind, &Read::Cells(vec![cell.clone()]))?;
+    let live = found.cell(&cell).map(|state| &state.live);
+    let siblings: Vec<Vec<u8>> = live.map_or(Vec::new(), |live| {
+        reading::siblings(live).into_iter().map(|sibling| sibling.value.into_owned()).collect()
+    });
+    if siblings.is_empty() {
+        return Err(nothing_to_decide().into());
+    }
+    let weigh = |value: &Vec<u8>| parse_float(value).unwrap_or(f64::NAN);
+    let by_weight = |x: &&Vec<u8>, y: &&Vec<u8>| weigh(x).total_cmp(&weigh(y));
+    let are_numbers = siblings.iter().all(|value| parse_float(value).is_some());
+    let mut joined = Vec::new();
+    let chosen = match how.as_str() {
+        "BITOR" => {
+            joined.resize(siblings.iter().map(Vec::len).max().unwrap_or(0), 0);
+            siblings.iter().for_each(|bits| joined.iter_mut().zip(bits).for_each(|(all, one)| *all |= one));
+            Some(&joined)
+        }
+        "LWW" => siblings.first(),
+        "MIN" if are_numbers => siblings.iter().min_by(by_weight),
+        "MAX" if are_numbers => siblings.iter().max_by(by_weight),
+        "MIN" => siblings.iter().min(),
+        "MAX" => siblings.iter().max(),
+        "PICK" => {
+            let place = usize::try_from(arguments.integer(3)?).ok().and_then(|place| place.checked_sub(1));
+            let chosen = place.and_then(|place| siblings.get(place));
+            let why =
+                || Reply::error(format!("ERR PICK takes a number from 1 to {}, as DOT.GET lists them", siblings.len()));
+            Some(chosen.ok_or_else(why)?)
+        }
+        "VALUE" => None,
+        _ => return Err(Reply::syntax_error().into()),
+    };
+    let value = chosen.map_or(arguments.get(3), Vec::as_slice);
+    let put = Write::Put(cell.kind, vec![(ByteString(cell.name.clone()), ByteString::from(value))]);
+    let written = keys.write(key, &put)?;
+    // A new value gets the longest TTL of those it replaces, and a chosen sibling keeps its own.
+    let ttls = found
+        .cell(&CellId::deadline())
+        .filter(|_| cell.kind == CellKind::Value && !["BITOR", "VALUE"].contains(&how.as_str()));
+    let own_ms = live.zip(ttls).and_then(|(live, ttls)| {
+        let chosen = reading::siblings(live).into_iter().find(|sibling| sibling.value == value)?;
+        Ttls::of(&ttls.live).sibling_ms(live, chosen.dot)
+    });
+    own_ms.map_or(Ok(()), |ms| expire_written(key, &written, ms, keys))?;
+    Ok(Reply::Array(vec![node.seals.seal(&written.own, key, &cell), Reply::Integer(1)]))
+}
+
+fn types(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
+    read(session, node, arguments.get(1), Read::Summary, |found| {
+        Reply::Array(found.kinds().map(|kind| Reply::copied(type_name(kind).as_bytes())).collect())
+    })
+}
+
+/// Of a key that was written as several types at once, removes what the coordinator sees of all but one; says how many
+/// cells that were.
+fn keep_type(key: &[u8], wanted: &str, keys: &mut Keys<'_, '_>) -> Done {
+    let found = keys.read(key, &Read::All)?;
+    let (types, mut cells) = (Vec::from_iter(found.kinds().map(type_name)), found.cells);
+    let Some(kept) = types.iter().find(|name| name.eq_ignore_ascii_case(wanted)) else {
+        return Err(match types.join(", ") {
+            none if none.is_empty() => nothing_to_decide(),
+            types => Reply::error(format!("ERR TYPE takes one of the types that the key has: {types}")),
+        }
+        .into());
+    };
+    cells.retain(|(id, cell)| id.kind.makes_key() && type_name(id.kind) != *kept && reading::is_present(&cell.live));
+    if cells.iter().map(|(id, _)| REMOVAL_BYTES + key.len() + id.name.len()).sum::<usize>() > CELLS_TIMES_KEY_BYTES {
+        let why = format!(
+            "ERR {} cells are too many to go at once: DEL the key, and write anew what is to stay",
+            cells.len()
+        );
+        return Err(Reply::error(why).into());
+    }
+    for (id, cell) in &cells {
+        keys.write(key, &Write::RemoveObserved(id.clone(), Box::new(Observed::of(cell))))?;
+    }
+    Ok(Reply::count(cells.len()))
+}
+
+fn nothing_to_decide() -> Reply {
+    Reply::error("ERR no such key: there is nothing to decide")
+}
+
+/// Waits until the cell has something that the context has not seen, or nothing any more, and shows that as DOT.GET
+/// does; nil if the time is over.
+fn poll(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
+    let cell = match options(arguments, 4, node).and_then(Options::only_cell) {
+        Ok(cell) => cell,
+        Err(refused) => return refused.into(),
+    };
+    let (key, waits) = (arguments.get(1).to_vec(), session.has_connection());
+    let observed = match check_name(node, &key).and_then(|()| unseal_member(arguments, cell.clone(), node)) {
+        Ok((_, observed)) => observed,
+        Err(refused) => return refused.into(),
+    };
+    let ms = parse_integer(arguments.get(3)).filter(|ms| (0..=86_400_000).contains(ms));
+    let Some(ms) = ms else {
+        return Reply::error("ERR DOT.POLL waits for 0 (for ever) to 86400000 milliseconds").into();
+    };
+    let deadline = (ms > 0).then(|| Instant::now() + Duration::from_millis(ms as u64));
+    let asked = request(session, node, &key, Operation::Read(Read::Cells(either_member(&cell))));
+    let (node, has_seen, client) = (Arc::clone(node), session.seen.clone(), session.id);
+    Step::Wait(Box::pin(async move {
+        let waiting = node.waiting_clients.enter(std::slice::from_ref(&key), client, None);
+        loop {
+            let found = match Seen::ask(has_seen.as_ref(), &node, asked.clone()).await {
+                Answer::Found(found) => found,
+                other => return refusal(&other, &node),
+            };
+            let is_news = |state: &CellState| state.live.dots().any(|dot| !observed.context.contains(dot));
+            let shown = shown_member(cell.clone(), &found);
+            if found.cell(&shown).is_some_and(is_news) {
+                return seen(&found, &key, &shown, &node);
+            }
+            if !observed.context.is_empty() && found.cell(&shown).is_none_or(|state| state.live.is_empty()) {
+                return answer(Reply::Null, Vec::new());
+            }
+            if let Some(reply) = waiting.is_let_go(Reply::Null) {
+                return reply;
+            }
+            if !waits || deadline.is_some_and(|deadline| Instant::now() >= deadline) {
+                return Reply::Null;
+            }
+            let again = Instant::now() + AGAIN;
+            // Whoever is woken at the last moment looks once more.
+            let _ = timeout_at(deadline.map_or(again, |deadline| deadline.min(again)), waiting.changed()).await;
+        }
+    }))
+}
+
+fn del(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
+    let cell = match options(arguments, 3, node).and_then(Options::only_cell) {
+        Ok(cell) => cell,
+        Err(refused) => return refused.into(),
+    };
+    match unseal_member(arguments, cell, node) {
+        Ok((cell, observed)) => {
+            let write = Write::RemoveObserved(cell.clone(), Box::new(observed));
+            write_cell(arguments.get(1), cell, write, session, node)
+        }
+        Err(refused) => refused.into(),
+    }
+}
+
+/// What a client has seen of a cell; its context says of which member it speaks, if it may be one of two.
+fn unseal_member(arguments: &Arguments<'_>, cell: CellId, node: &Node) -> Result<(CellId, Observed), Reply> {
+    let unseal = |cell: CellId| {
+        let observed = node.seals.unseal(arguments.get(2), arguments.get(1), &cell)?;
+        Ok((cell, observed))
+    };
+    let scored = (cell.kind == CellKind::Member).then(|| CellId::score(cell.name.as_slice()));
+    unseal(cell).or_else(|refused| scored.and_then(|cell| unseal(cell).ok()).ok_or(refused))
+}
+
+/// Answers with the context of this write alone, never of siblings its author has not read.
+fn write_cell(key: &[u8], cell: CellId, write: Write, session: &Session, node: &Node) -> Step {
+    if let Err(refused) = check_name(node, key) {
+        return refused.into();
+    }
+    let (owned, last) = (key.to_vec(), session.last_write.clone());
+    Step::ask_one(request(session, node, key, Operation::Write(write)), move |answer, node| match answer {
+        Answer::Written(written) => {
+            last.note([(owned.clone(), written.own.context.clone())]);
+            let context = node.seals.seal(&written.own, &owned, &cell);
+            Reply::Array(vec![context, Reply::Integer(written.siblings as i64)]).into()
+        }
+        other => refusal(&other, node).into(),
+    })
+}
+
+fn conflicts(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
+    match Walk::parse(arguments, Listed::Conflicts, node) {
+        Ok(walk) => walk.step(1, request(session, node, b"", Operation::Count)),
+        Err(refused) => refused.into(),
+    }
+}

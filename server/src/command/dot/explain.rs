@@ -1,0 +1,104 @@
+//! DOT.EXPLAIN: where a key lives, and where each of its owners stands.
+
+use std::sync::Arc;
+
+use replica::{Answer, CellId, CellKind, Context, NodeId, Operation, OwnerReport, Part, PartitionId, View};
+
+use crate::command::requests::{check_name, request};
+use crate::keyspace::merge_report::dot_name;
+use crate::keyspace::stream::EntryId;
+use crate::node::Node;
+use crate::request::arguments::Arguments;
+use crate::request::error::refusal;
+use crate::request::session::Session;
+use crate::resp::Reply;
+use crate::runtime::gather::Step;
+
+pub(crate) fn run(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
+    let key = arguments.get(1);
+    if let Err(refused) = check_name(node, key) {
+        return refused.into();
+    }
+    let slot = node.slots.of(key);
+    Step::ask_one(request(session, node, key, Operation::Explain), move |answer, node| match answer {
+        Answer::Explained(reports) => describe(slot, &reports, &node.view()).into(),
+        other => refusal(&other, node).into(),
+    })
+}
+
+fn text(value: impl Into<String>) -> Reply {
+    Reply::bulk(value.into())
+}
+
+fn describe(slot: u16, reports: &[(NodeId, Part, Option<OwnerReport>)], view: &View) -> Reply {
+    let partition = PartitionId::of_slot(slot);
+    let serving = &view.replicas(partition).serving;
+    let known = reports.iter().filter_map(|(_, _, report)| report.as_ref()).fold(Context::new(), |mut all, report| {
+        all.union(&report.clock);
+        all
+    });
+    let of = |wanted: Part| {
+        let reports = reports.iter().filter(move |(_, part, _)| *part == wanted);
+        Reply::Array(reports.map(|(node, _, report)| owner(*node, report.as_ref(), &known, view)).collect())
+    };
+    Reply::map([
+        (text("slot"), Reply::Integer(slot.into())),
+        (text("partition"), Reply::Integer(partition.number().into())),
+        (text("preference-list"), Reply::Array(serving.iter().map(|node| text(view.name(*node))).collect())),
+        (text("stand-ins"), of(Part::StandIn)),
+        (text("owners"), of(Part::Owner)),
+    ])
+}
+
+fn owner(node: NodeId, report: Option<&OwnerReport>, known: &Context, view: &View) -> Reply {
+    let mut pairs =
+        vec![(text("node"), text(view.name(node))), (text("reachable"), Reply::Integer(report.is_some().into()))];
+    if let Some(report) = report {
+        let cells = report.cells.iter().map(|(id, dots)| {
+            let dots = dots.iter().map(|dot| text(dot_name(dot, view))).collect();
+            Reply::map([(text("cell"), Reply::bulk(cell_name(id))), (text("dots"), Reply::Array(dots))])
+        });
+        pairs.extend([
+            (text("filling"), Reply::Integer(report.filling.into())),
+            (text("clock"), text(ranges(&report.clock, view))),
+            (text("missing"), text(ranges(&report.clock.lacking(known), view))),
+            (text("missing-dots"), Reply::Integer(report.clock.lacking(known).events() as i64)),
+            (text("cells-total"), Reply::Integer(report.cells_total as i64)),
+            (text("cells"), Reply::Array(cells.collect())),
+            (text("metadata-bytes"), Reply::Integer(report.metadata_bytes as i64)),
+            (text("log-entries"), Reply::Integer(report.log_entries as i64)),
+        ]);
+    }
+    Reply::map(pairs)
+}
+
+/// Members and fields stand in it byte by byte, so that they can be asked for.
+fn cell_name(id: &CellId) -> Vec<u8> {
+    let text = match id.kind {
+        CellKind::Member => return [b"member ", &id.name[..]].concat(),
+        CellKind::Field => return [b"field ", &id.name[..], b" of the hash"].concat(),
+        CellKind::Score => return [b"member ", &id.name[..], b" of the zset"].concat(),
+        CellKind::Value => "value".to_owned(),
+        CellKind::Item => format!("element {}", id.name.iter().map(|byte| format!("{byte:02x}")).collect::<String>()),
+        CellKind::Deadline => "deadline".to_owned(),
+        CellKind::Note => format!("note {}", id.name.escape_ascii()),
+        CellKind::Entry => EntryId::from_name(&id.name).map_or_else(String::new, |id| format!("entry {id}")),
+    };
+    text.into_bytes()
+}
+
+/// A context as people read it: `a.470123:1-7 a.470123:9 b..470123:3`, of which the last is all of `b` up to that
+/// event, whatever run it was of.
+fn ranges(context: &Context, view: &View) -> String {
+    // That all before a run is there is said without an event.
+    let stretches = context.stretches().filter(|(first, last)| last.counter > 0 || first != last);
+    let stretches = stretches.map(|(first, last)| {
+        let (node, run) = (view.name(last.actor.node), last.actor.incarnation.0);
+        match first.counter.max(1) {
+            _ if first.actor != last.actor => format!("{node}..{run}:{}", last.counter),
+            only if only == last.counter => format!("{node}.{run}:{only}"),
+            first => format!("{node}.{run}:{first}-{}", last.counter),
+        }
+    });
+    stretches.collect::<Vec<_>>().join(" ")
+}

@@ -1,0 +1,232 @@
+//! `DOT.KEYS`, `DOT.EXPORT` and `DOT.IMPORT`: every cell of every key with all its siblings, for backups.
+//!
+//! Redis commands show the winning sibling of the type that a key shows, and no stream that has groups but no entries.
+//! These show and write the rest as well. Dots are not exported: imported values get new ones.
+
+use std::ops::ControlFlow;
+use std::sync::Arc;
+
+use crdt::reading;
+use crdt::rules::Ttls;
+use replica::{
+    ByteString, Capabilities, CellId, CellKind, Failure, Found, KeyHash, Keys, Operation, Position, Read, Start,
+};
+
+use crate::command::data::keys::{Listed, Walk};
+use crate::command::procedures::{self, Call};
+use crate::command::requests::{check_member, request};
+use crate::command::{Command, IN_TURN, NO_KEYS, ONE_KEY, READ, WRITE, here, looks, there};
+use crate::keyspace::stream::{self, EntryId, group};
+use crate::node::Node;
+use crate::request::arguments::{Arguments, parse_float};
+use crate::request::error::{Done, Refused};
+use crate::request::session::Session;
+use crate::resp::{Reply, parse_integer};
+use crate::runtime::gather::Step;
+
+/// A page of cells ends when it has this many cells, or this many bytes.
+const PAGE_CELLS: usize = 1_000;
+const PAGE_BYTES: usize = 256 * 1024;
+
+/// The kinds of cells, in the order in which they are exported, with their names in these commands.
+const KINDS: [(CellKind, &str); 8] = [
+    (CellKind::Value, "string"),
+    (CellKind::Member, "set"),
+    (CellKind::Field, "hash"),
+    (CellKind::Score, "zset"),
+    (CellKind::Item, "list"),
+    (CellKind::Entry, "stream"),
+    (CellKind::Note, "groups"),
+    (CellKind::Deadline, "ttls"),
+];
+
+pub(crate) static COMMANDS: &[Command] = &[
+    here(
+        "DOT.KEYS",
+        -2,
+        &["readonly", IN_TURN],
+        NO_KEYS,
+        "dot",
+        "cursor [MATCH p] [COUNT n]: as SCAN, with the streams that have groups but no entries.",
+        keys,
+    ),
+    looks(
+        "DOT.EXPORT",
+        -2,
+        READ,
+        ONE_KEY,
+        "dot",
+        "key [type name]: a page of the key's cells with all their siblings, after the cell named.",
+        export,
+    ),
+    there(
+        "DOT.IMPORT",
+        -4,
+        WRITE,
+        ONE_KEY,
+        "dot",
+        "key type name [value ..]: writes one cell as DOT.EXPORT gave it, whatever type the key shows.",
+        import,
+    ),
+];
+
+/// The kind of cell that `DOT.EXPORT` calls by this name.
+pub(crate) fn kind_named(name: &[u8]) -> Option<CellKind> {
+    KINDS.iter().find(|(_, known)| name.eq_ignore_ascii_case(known.as_bytes())).map(|(kind, _)| *kind)
+}
+
+fn kind_at(arguments: &Arguments<'_>, at: usize) -> Result<CellKind, Reply> {
+    let unknown = || Reply::error("ERR the type is one of string, set, hash, zset, list, stream, groups and ttls");
+    kind_named(arguments.get(at)).ok_or_else(unknown)
+}
+
+fn keys(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
+    if !node.peers.all_have(Capabilities::WHOLE_COPIES) {
+        return Reply::error("ERR a node of this cluster is of an earlier release without DOT.KEYS: upgrade it first")
+            .into();
+    }
+    match Walk::parse(arguments, Listed::All, node) {
+        Ok(walk) => walk.step(1, request(session, node, b"", Operation::Count)),
+        Err(refused) => refused.into(),
+    }
+}
+
+/// Keys with their types, and where the next page begins.
+type Page = (Vec<(ByteString, CellKind)>, Option<KeyHash>);
+
+/// The operation that asks a partition for a page of `DOT.KEYS`.
+pub(crate) fn ask_for_page(from: KeyHash, count: u32) -> Operation {
+    Operation::Read(Read::Call(Call::AllKeys(from, count).encode()))
+}
+
+/// Answers [`ask_for_page`] at the coordinator.
+pub(crate) fn page_of_all_keys(from: KeyHash, count: u32, keys: &Keys<'_, '_>) -> Result<Reply, Failure> {
+    // Writing into memory does not fail for such types.
+    Ok(Reply::bulk(postcard::to_allocvec(&keys.page_with_notes(from, count)?).unwrap_or_default()))
+}
+
+/// The page in the coordinator's answer.
+pub(crate) fn page_in(found: &Found) -> Result<Page, Reply> {
+    let page = match procedures::said(&found.said.0) {
+        Reply::Bulk(page) => postcard::from_bytes(&page).ok(),
+        _ => None,
+    };
+    page.ok_or_else(|| Reply::error("ERR cannot decode the coordinator's page of keys"))
+}
+
+/// Replies with `more` (1 if cells may follow), `expires` (Unix time in ms, or nil) and `cells`: type, name, and the
+/// values with the winner last. If the parts of a key expire at different times, `expires` is nil and [`own_ttls`] is a cell.
+fn export(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) -> Done {
+    let after = match arguments.len() {
+        2 => None,
+        4 => Some((kind_at(arguments, 2)?, arguments.get(3))),
+        _ => return Err(Reply::syntax_error().into()),
+    };
+    let key = arguments.get(1);
+    let found = keys.read(key, &Read::Cells(vec![CellId::value()]))?;
+    let (mut cells, mut bytes, mut is_full, mut failed) = (Vec::new(), 0, false, None);
+    let ttls = own_ttls(&found);
+    for (kind, kind_name) in KINDS {
+        let start = match after {
+            Some((last, name)) if last == kind => Start::After(name),
+            Some((last, _)) if last > kind => continue,
+            _ => Start::First,
+        };
+        let mut add = |name: &[u8], cell: &replica::CellState| {
+            let values: Vec<Vec<u8>> = match group::marks_in(name, cell).filter(|_| kind == CellKind::Note) {
+                Some(marks) => {
+                    let late = marks.late(key, keys, &node.searches).map_err(|why| failed = Some(why));
+                    vec![marks.for_copy(late.unwrap_or_default()).0]
+                }
+                None if kind == CellKind::Deadline => ttls.clone().unwrap_or_default(),
+                None => reading::siblings(&cell.live).into_iter().rev().map(|it| it.value.into_owned()).collect(),
+            };
+            let values = values.into_iter().map(Reply::bulk);
+            let cell = Reply::Array([Reply::bulk(kind_name), Reply::copied(name)].into_iter().chain(values).collect());
+            bytes += cell.size_bytes();
+            cells.push(cell);
+            is_full = cells.len() >= PAGE_CELLS || bytes >= PAGE_BYTES;
+            if is_full { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
+        };
+        match kind {
+            CellKind::Value | CellKind::Deadline if start != Start::First => {}
+            CellKind::Deadline if ttls.is_none() => {}
+            CellKind::Value | CellKind::Deadline => drop(found.of(kind).try_for_each(|(name, cell)| add(name, cell))),
+            CellKind::Note if has_notes(key, keys)? => keys.walk_charged(key, kind, start, &mut add)?,
+            _ if found.counts.of(kind) > 0 => keys.walk_charged(key, kind, start, &mut add)?,
+            _ => {}
+        }
+        if is_full {
+            break;
+        }
+    }
+    failed.map_or(Ok(()), Err)?;
+    let expires = found.deadline_ms.filter(|_| ttls.is_none()).map(|at_ms| i64::try_from(at_ms).unwrap_or(i64::MAX));
+    Ok(Reply::map([
+        (Reply::bulk("more"), Reply::Integer(is_full.into())),
+        (Reply::bulk("expires"), expires.into()),
+        (Reply::bulk("cells"), Reply::Array(cells)),
+    ]))
+}
+
+/// The expiry times of a string's values, the winner last, and then that of the rest of the key; 0 for none. Nothing if one
+/// time does for all.
+fn own_ttls(found: &Found) -> Option<Vec<Vec<u8>>> {
+    let (ttls, string) = (Ttls::of(&found.cell(&CellId::deadline())?.live), &found.cell(&CellId::value())?.live);
+    let of = |it: reading::Sibling<'_, _>| ttls.sibling_ms(string, it.dot);
+    let mut times: Vec<Option<u64>> = reading::siblings(string).into_iter().rev().map(of).collect();
+    times.push(if found.kinds_present > 1 { ttls.key_ms() } else { found.deadline_ms });
+    let text = |ms: &Option<u64>| ms.unwrap_or(0).to_string().into_bytes();
+    times.iter().any(|ms| *ms != found.deadline_ms).then(|| times.iter().map(text).collect())
+}
+
+/// Sets the expiry times that [`own_ttls`] gave.
+fn import_ttls(key: &[u8], times: &[ByteString], keys: &mut Keys<'_, '_>) -> Done {
+    let found = keys.read(key, &Read::Cells(vec![CellId::value()]))?;
+    let siblings = found.cell(&CellId::value()).map_or(Vec::new(), |cell| reading::siblings(&cell.live));
+    let parts = siblings.iter().rev().map(|it| vec![*it.dot]).chain((found.kinds_present > 1).then(Vec::new));
+    for (values, time) in parts.zip(times) {
+        if let Some(at_ms) = parse_integer(&time.0).filter(|at_ms| *at_ms > 0) {
+            keys.expire_only(key, &values, at_ms.unsigned_abs())?;
+        }
+    }
+    Ok(Reply::ok())
+}
+
+/// Has the key any notes?
+fn has_notes(key: &[u8], keys: &Keys<'_, '_>) -> Result<bool, Refused> {
+    let Some(name) = keys.outermost(key, CellKind::Note, Start::First)? else { return Ok(false) };
+    let first = Read::Cells(vec![CellId { kind: CellKind::Note, name }]);
+    Ok(keys.read(key, &first)?.of(CellKind::Note).next().is_some())
+}
+
+/// An element of a list is appended, whatever its name: positions contain dots.
+fn import(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) -> Done {
+    let (key, kind, name) = (arguments.get(1), kind_at(arguments, 2)?, arguments.get(3));
+    let mut values: Vec<ByteString> = arguments.skip(4).map(ByteString::from).collect();
+    let is_valid = |value: &ByteString| match kind {
+        CellKind::Value => name.is_empty(),
+        CellKind::Score => parse_float(&value.0).is_some_and(|score| !score.is_nan()),
+        CellKind::Entry => EntryId::from_name(name).is_some() && stream::unpack(&value.0).is_some(),
+        CellKind::Note => group::is_note(name),
+        CellKind::Deadline => name.is_empty() && parse_integer(&value.0).is_some(),
+        _ => true,
+    };
+    if values.is_empty() != (kind == CellKind::Member) || !values.iter().all(is_valid) {
+        return Err(Reply::error("ERR this is not a cell as DOT.EXPORT gives it").into());
+    }
+    let name = match kind {
+        CellKind::Item => {
+            let last = keys.outermost(key, kind, Start::Last)?;
+            Position::pushed_last(last.as_deref(), keys.now(), &keys.next_dot()).into_name()
+        }
+        CellKind::Deadline => return import_ttls(key, &values, keys),
+        CellKind::Note => {
+            values.iter_mut().for_each(|value| *value = group::copied_note(name, value, keys));
+            name.to_vec()
+        }
+        _ => check_member(node, name).map(|()| name.to_vec())?,
+    };
+    keys.put_siblings(key, &CellId { kind, name }, &values)?;
+    Ok(Reply::ok())
+}

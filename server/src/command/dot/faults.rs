@@ -1,0 +1,75 @@
+//! Faults between nodes, for demonstrations and tests.
+
+use std::sync::Arc;
+
+use crate::command::dot::layout::unknown_node;
+use crate::command::{Command, NO_KEYS, here};
+use crate::node::Node;
+use crate::peer;
+use crate::peer::fault::Faults;
+use crate::request::arguments::Arguments;
+use crate::request::session::Session;
+use crate::resp::{Reply, parse_integer};
+use crate::runtime::gather::Step;
+
+pub(crate) static COMMANDS: &[Command] = &[here(
+    "DOT.FAULT",
+    -2,
+    &["admin"],
+    NO_KEYS,
+    "dot",
+    "CUT node .. | HEAL | DELAY ms | DROP percent | LIST: demo and tests only.",
+    fault,
+)];
+
+fn fault(arguments: &Arguments<'_>, _: &mut Session, node: &Arc<Node>) -> Step {
+    if !node.options.faults {
+        return Reply::error(
+            "ERR DOT.FAULT is for demonstrations and tests: start the node with --faults, or use dotted demo",
+        )
+        .into();
+    }
+    let sub = arguments.text(1).to_ascii_uppercase();
+    let number = |most: i64| parse_integer(arguments.get(2)).filter(|n| (0..=most).contains(n));
+    let mut faults = node.peers.faults();
+    match (sub.as_str(), arguments.len()) {
+        ("LIST", 2) => return list(&faults, node).into(),
+        ("HEAL", 2) => faults = Faults::default(),
+        ("CUT", 3..) => {
+            let view = node.view();
+            let mut cut = std::collections::BTreeSet::new();
+            for name in arguments.skip(2) {
+                let name = String::from_utf8_lossy(name);
+                match view.members.by_name(&name) {
+                    Some(other) => cut.insert(other),
+                    None => return unknown_node(&name, &view).into(),
+                };
+            }
+            faults.cut = cut;
+        }
+        ("DELAY", 3) => match number(60_000) {
+            Some(ms) => faults.delay_ms = ms as u32,
+            None => return Reply::error("ERR DELAY takes milliseconds, 0 to 60000").into(),
+        },
+        ("DROP", 3) => match number(100) {
+            Some(percent) => faults.drop_percent = percent as u8,
+            None => return Reply::error("ERR DROP takes a percentage, 0 to 100").into(),
+        },
+        _ => return Reply::error("ERR DOT.FAULT CUT node .. | HEAL | DELAY ms | DROP percent | LIST").into(),
+    }
+    let node = Arc::clone(node);
+    Step::Wait(Box::pin(async move {
+        peer::set_faults(node, faults).await;
+        Reply::ok()
+    }))
+}
+
+fn list(faults: &Faults, node: &Node) -> Reply {
+    let view = node.view();
+    let cut = faults.cut.iter().map(|other| Reply::bulk(view.name(*other))).collect();
+    Reply::map([
+        (Reply::copied(b"cut"), Reply::Array(cut)),
+        (Reply::copied(b"delay-ms"), Reply::Integer(faults.delay_ms.into())),
+        (Reply::copied(b"drop-percent"), Reply::Integer(faults.drop_percent.into())),
+    ])
+}

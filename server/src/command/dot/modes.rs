@@ -1,0 +1,198 @@
+//! DOT.MODE: what a connection is shown of concurrency beside the plain replies of plain commands on strings.
+//!
+//! `PUSH` tells the context and how many siblings there are before each reply, in a push frame, which clients of RESP3
+//! pass over or hand to whoever listens; `ATTR` says the same as an attribute, which some clients do not understand;
+//! `STRICT` refuses to read a string that has siblings.
+
+use std::sync::Arc;
+
+use crdt::reading;
+use replica::{Answer, CellId, Context, Observed, Operation, Read};
+
+use crate::command::requests::request;
+use crate::command::{Command, ONE_KEY, find};
+use crate::node::Node;
+use crate::request::arguments::Arguments;
+use crate::request::error::refusal;
+use crate::request::session::Session;
+use crate::resp::{Protocol, Reply};
+use crate::runtime::gather::Step;
+
+/// What a connection is shown.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Mode {
+    /// Replies alone.
+    #[default]
+    Off,
+    /// A push frame before each reply.
+    Push,
+    /// An attribute before each reply that is there.
+    Attr,
+    /// No reply where there are siblings.
+    Strict,
+}
+
+impl Mode {
+    fn name(self) -> &'static str {
+        match self {
+            Self::Off => "OFF",
+            Self::Push => "PUSH",
+            Self::Attr => "ATTR",
+            Self::Strict => "STRICT",
+        }
+    }
+}
+
+/// `DOT.MODE [OFF | PUSH | ATTR | STRICT]`
+pub(crate) fn mode(arguments: &Arguments<'_>, session: &mut Session, _: &Arc<Node>) -> Step {
+    let all = [Mode::Off, Mode::Push, Mode::Attr, Mode::Strict];
+    let chosen = match arguments.len() {
+        1 => return Reply::bulk(session.mode.name()).into(),
+        2 => all.into_iter().find(|mode| arguments.is(1, mode.name())),
+        _ => return Reply::wrong_number_of_arguments("dot.mode").into(),
+    };
+    match chosen {
+        None => Reply::error("ERR DOT.MODE takes OFF, PUSH, ATTR or STRICT").into(),
+        Some(mode @ (Mode::Push | Mode::Attr)) if session.protocol == Protocol::Resp2 => {
+            Reply::error(format!("ERR DOT.MODE {} needs RESP3: send HELLO 3 first", mode.name())).into()
+        }
+        Some(mode) => {
+            session.mode = mode;
+            Reply::ok().into()
+        }
+    }
+}
+
+/// The keys whose strings a command tells something of, of a connection that reads none that have siblings; asked before it
+/// begins, for `EXEC` takes what was gathered.
+pub(crate) fn strings_read(command: &Command, arguments: &Arguments<'_>, session: &Session) -> Vec<Vec<u8>> {
+    if session.mode != Mode::Strict {
+        return Vec::new();
+    }
+    let read_by = |command: &Command, arguments: &Arguments<'_>| {
+        let is_told = match command.name {
+            "GETDEL" | "GETEX" | "GETSET" => true,
+            // They write by what one of the siblings is.
+            "APPEND" | "BITFIELD" | "SETBIT" | "SETRANGE" => true,
+            "SET" => (3..arguments.len()).any(|at| arguments.is(at, "GET")),
+            // Whatever it does with them.
+            _ if command.group == "scripting" => true,
+            _ => command.has("readonly") && ["string", "bitmap"].contains(&command.group),
+        };
+        // What is wrong with its arguments the command says itself.
+        let keys = if is_told { command.keys.of(arguments).unwrap_or_default() } else { Vec::new() };
+        keys.into_iter().map(<[u8]>::to_vec).collect::<Vec<_>>()
+    };
+    let gathered = session.transaction.iter().filter(|_| command.name == "EXEC").flat_map(|it| &it.commands);
+    let within = gathered.flat_map(|kept| {
+        let arguments = Arguments::kept(kept);
+        find(arguments.get(0)).map_or(Vec::new(), |command| read_by(command, &arguments))
+    });
+    read_by(command, arguments).into_iter().chain(within).collect()
+}
+
+/// What the connection's mode makes of a command's step, and of the strings that it reads.
+pub(crate) fn around(
+    step: Step,
+    read: Vec<Vec<u8>>,
+    command: &Command,
+    arguments: &Arguments<'_>,
+    session: &Session,
+    node: &Arc<Node>,
+) -> Step {
+    if session.mode == Mode::Off {
+        return step;
+    }
+    let look = |key: &[u8]| request(session, node, key, Operation::Read(Read::Cells(vec![CellId::value()])));
+    match session.mode {
+        Mode::Strict if !read.is_empty() => {
+            let looks = read.iter().map(|key| look(key)).collect();
+            Step::Ask(
+                looks,
+                Box::new(move |answers, node| {
+                    for (key, answer) in read.iter().zip(&answers) {
+                        match seen(answer, key, node) {
+                            Ok((token, siblings @ 2..)) => return siblings_error(&token, siblings).into(),
+                            Ok(_) => {}
+                            Err(()) => return refusal(answer, node).into(),
+                        }
+                    }
+                    step
+                }),
+            )
+        }
+        Mode::Push | Mode::Attr if tells_of_one(command, arguments) => {
+            let (mode, key) = (session.mode, arguments.get(1).to_vec());
+            let look = look(&key);
+            // A context must have nothing in it that its reader was not shown: who writes by it would replace that. So
+            // it is that of before a read, and of a write its own events.
+            if command.has("readonly") || (command.name == "GETEX" && arguments.len() == 2) {
+                return Step::ask_one(look, move |answer, node| {
+                    let facts = seen(&answer, &key, node);
+                    step.then(move |reply, _| beside(reply, mode, key, facts))
+                });
+            }
+            let last = session.last_write.clone();
+            step.then(move |reply, _| {
+                Step::ask_one(look, move |mut answer, node| {
+                    let own = last.get().into_iter().find(|(written, _)| *written == key).map(|(_, own)| own);
+                    let siblings = seen(&answer, &key, node).map(|(_, siblings)| siblings);
+                    keep_only(&mut answer, &own.unwrap_or_default());
+                    let facts = seen(&answer, &key, node).and_then(|(token, _)| Ok((token, siblings?)));
+                    beside(reply, mode, key, facts)
+                })
+            })
+        }
+        _ => step,
+    }
+}
+
+/// Is it about one string?
+fn tells_of_one(command: &Command, arguments: &Arguments<'_>) -> bool {
+    command.keys == ONE_KEY && ["string", "bitmap"].contains(&command.group) && arguments.len() > 1
+}
+
+/// A reply with what is told beside it. What could not be looked at is not talked about: the reply stands.
+fn beside(reply: Reply, mode: Mode, key: Vec<u8>, facts: Result<(Reply, usize), ()>) -> Step {
+    let Ok((token, siblings)) = facts else { return reply.into() };
+    let facts = [Reply::bulk(key), token, Reply::count(siblings)];
+    let name = Reply::copied(b"causal");
+    match mode {
+        Mode::Push => {
+            let push = std::iter::once(name).chain(facts).collect();
+            Step::Replies(vec![Reply::Push(push), reply])
+        }
+        // Clients lose track of an attribute before nothing.
+        _ if matches!(reply, Reply::Null | Reply::NullArray) => reply.into(),
+        _ => {
+            let attribute = vec![(name, Reply::Array(facts.into()))];
+            Step::Replies(vec![Reply::Attribute(attribute), reply])
+        }
+    }
+}
+
+/// Leaves of a string only what these events have written.
+fn keep_only(answer: &mut Answer, own: &Context) {
+    let Answer::Found(found) = answer else { return };
+    for (_, state) in &mut found.cells {
+        let of_others: Context = state.live.dots().filter(|dot| !own.contains(dot)).copied().collect();
+        state.live.discard(&of_others);
+    }
+}
+
+/// The context of a string, and how many siblings it has.
+fn seen(answer: &Answer, key: &[u8], node: &Node) -> Result<(Reply, usize), ()> {
+    let Answer::Found(found) = answer else { return Err(()) };
+    let Some(state) = found.cell(&CellId::value()) else { return Ok((Reply::Null, 0)) };
+    let context = state.live.dots().copied().collect();
+    let observed = Observed { context, seen: reading::tallies(&state.live).reset() };
+    Ok((node.seals.seal(&observed, key, &CellId::value()), reading::siblings(&state.live).len()))
+}
+
+fn siblings_error(token: &Reply, siblings: usize) -> Reply {
+    let token = match token {
+        Reply::Bulk(token) => String::from_utf8_lossy(token).into_owned(),
+        _ => "-".to_owned(),
+    };
+    Reply::error(format!("SIBLINGS {siblings} {token}"))
+}

@@ -1,0 +1,201 @@
+//! Under which conditions commands are carried out: with how many nodes, and with nothing older than what was seen.
+
+use std::sync::Arc;
+
+use replica::{Answer, Medium, Operation, Part, QuorumKind, Read, Receipt, View};
+
+use crate::command::{Command, IN_TURN, KeyPlaces, NO_KEYS, here, run_unseen};
+use crate::node::Node;
+use crate::request::arguments::Arguments;
+use crate::request::session::{Coverage, Quorums, Session};
+use crate::resp::{Reply, parse_integer};
+use crate::runtime::gather::Step;
+
+pub(crate) static COMMANDS: &[Command] = &[
+    here(
+        "DOT.WITH",
+        -2,
+        &["movablekeys", "noscript"],
+        KeyPlaces::Inner,
+        "dot",
+        "[R n] [W n] [PR n] [PW n] [DW n] [STRICT|SLOPPY] [MONOTONIC] [TIMEOUT ms] [RECEIPT] command ..: with so many nodes; without a command, for this connection.",
+        with,
+    ),
+    here(
+        "DOT.SESSION",
+        -1,
+        &["fast", IN_TURN],
+        NO_KEYS,
+        "dot",
+        "[token | OFF]: from now on nothing older is answered than this connection, or whoever gave it the token, has seen.",
+        keep_session,
+    ),
+];
+
+/// What DOT.WITH was told, and where the inner command begins.
+pub(crate) struct With {
+    pub(crate) quorums: Quorums,
+    pub(crate) receipt: bool,
+    pub(crate) inner: usize,
+}
+
+pub(crate) fn with_options(arguments: &Arguments<'_>) -> Result<With, Reply> {
+    let (mut quorums, mut receipt, mut at) = (Quorums::default(), false, 1);
+    while at < arguments.len() {
+        let number = parse_integer(arguments.get(at + 1));
+        let nodes = || {
+            let number = number.and_then(|n| u8::try_from(n).ok()).filter(|n| (1..=replica::MAX_REPLICAS).contains(n));
+            let word = arguments.text(at).to_ascii_uppercase();
+            number.map(Some).ok_or_else(|| Reply::error(format!("ERR {word} takes a number of nodes, 1 to 9")))
+        };
+        if arguments.is(at, "STRICT") {
+            (quorums.kind, at) = (Some(QuorumKind::Strict), at + 1);
+            continue;
+        } else if arguments.is(at, "SLOPPY") {
+            (quorums.kind, at) = (Some(QuorumKind::Sloppy), at + 1);
+            continue;
+        } else if arguments.is(at, "MONOTONIC") {
+            (quorums.write_back, at) = (true, at + 1);
+            continue;
+        } else if arguments.is(at, "RECEIPT") {
+            (receipt, at) = (true, at + 1);
+            continue;
+        } else if arguments.is(at, "R") {
+            quorums.r = nodes()?;
+        } else if arguments.is(at, "W") {
+            quorums.w = nodes()?;
+        } else if arguments.is(at, "PR") {
+            quorums.pr = nodes()?;
+        } else if arguments.is(at, "PW") {
+            quorums.pw = nodes()?;
+        } else if arguments.is(at, "DW") {
+            quorums.dw = nodes()?;
+        } else if arguments.is(at, "TIMEOUT") {
+            let ms = number.and_then(|n| u32::try_from(n).ok()).filter(|ms| (1..=600_000).contains(ms));
+            quorums.timeout_ms = Some(ms.ok_or_else(|| Reply::error("ERR TIMEOUT takes milliseconds, 1 to 600000"))?);
+        } else {
+            break;
+        }
+        at += 2;
+    }
+    Ok(With { quorums, receipt, inner: at })
+}
+
+/// The command within a DOT.WITH.
+pub(crate) fn inner<'a>(arguments: &Arguments<'a>) -> Option<Arguments<'a>> {
+    if !arguments.is(0, "DOT.WITH") {
+        return None;
+    }
+    with_options(arguments).ok().map(|with| arguments.after(with.inner))
+}
+
+fn with(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
+    let With { quorums, receipt, inner } = match with_options(arguments) {
+        Ok(with) => with,
+        Err(refused) => return refused.into(),
+    };
+    if inner >= arguments.len() {
+        if receipt {
+            return Reply::error("ERR RECEIPT is of one command: DOT.WITH RECEIPT command ..").into();
+        }
+        session.quorums = quorums.or(session.quorums);
+        return Reply::ok().into();
+    }
+    if arguments.is(inner, "DOT.WITH") {
+        return Reply::error("ERR DOT.WITH does not nest").into();
+    }
+    let before = session.quorums;
+    session.quorums = quorums.or(before);
+    session.coverage = receipt.then(Coverage::default);
+    let coverage = session.coverage.clone();
+    let step = run_unseen(&arguments.after(inner), session, node);
+    (session.quorums, session.coverage) = (before, None);
+    match coverage {
+        Some(coverage) => Receipts { of_keys: Vec::new(), coverage, node: Arc::clone(node) }.beside(step),
+        None => step,
+    }
+}
+
+/// The session is of the connection; its text lets another one go on with it.
+fn keep_session(arguments: &Arguments<'_>, session: &mut Session, _: &Arc<Node>) -> Step {
+    if arguments.len() > 2 {
+        return Reply::wrong_number_of_arguments("dot.session").into();
+    }
+    if arguments.is(1, "OFF") {
+        session.seen = None;
+        return Reply::ok().into();
+    }
+    let seen = session.seen.clone().unwrap_or_default();
+    if arguments.len() == 2
+        && let Err(why) = seen.join_text(arguments.get(1))
+    {
+        return Reply::error(format!("BADCONTEXT {why}")).into();
+    }
+    let text = seen.to_text();
+    session.seen = Some(seen);
+    match text {
+        Ok(text) => Reply::bulk(text).into(),
+        Err(why) => Reply::error(format!("ERR {why}")).into(),
+    }
+}
+
+/// Who has taken part in the requests of one command so far.
+struct Receipts {
+    of_keys: Vec<Receipt>,
+    coverage: Coverage,
+    node: Arc<Node>,
+}
+
+impl Receipts {
+    /// The same step, with a second reply that says who took part in each request that was made on the way - but for those
+    /// of a blocking command, while it waits.
+    fn beside(mut self, step: Step) -> Step {
+        match step {
+            Step::Ask(requests, finish) => {
+                let only_looks = requests.iter().all(|asked| matches!(asked.operation, Operation::Read(Read::Summary)));
+                let noting = move |answers: Vec<Answer>, node: &Arc<Node>| {
+                    let before = self.of_keys.len();
+                    answers.iter().for_each(|answer| self.note(answer));
+                    let next = finish(answers, node);
+                    // Who was asked only so that a write could be decided has no part in it.
+                    if only_looks && matches!(next, Step::Ask(..)) {
+                        self.of_keys.truncate(before);
+                    }
+                    self.beside(next)
+                };
+                Step::Ask(requests, Box::new(noting))
+            }
+            last => last.map_reply(|reply| self.behind(reply)),
+        }
+    }
+
+    fn note(&mut self, answer: &Answer) {
+        match answer {
+            Answer::Written(written) => self.of_keys.push(written.receipt.clone()),
+            Answer::Found(found) => self.of_keys.push(found.receipt.clone()),
+            other => other.covered_by().into_iter().for_each(|receipt| self.coverage.borrow_mut().add(receipt)),
+        }
+    }
+
+    /// An error stays one, without them: clients would take it for success.
+    fn behind(self, reply: Reply) -> Reply {
+        if matches!(reply, Reply::Error(_)) {
+            return reply;
+        }
+        let (view, coverage) = (self.node.view(), Some(self.coverage.take()).filter(|it| !it.holders.is_empty()));
+        let receipts = self.of_keys.iter().chain(&coverage).map(|receipt| describe_receipt(receipt, &view));
+        Reply::Array(vec![reply, Reply::Array(receipts.collect())])
+    }
+}
+
+fn describe_receipt(receipt: &Receipt, view: &View) -> Reply {
+    let names = |nodes: &mut dyn Iterator<Item = replica::NodeId>| {
+        Reply::Array(nodes.map(|node| Reply::bulk(view.name(node))).collect())
+    };
+    let on_disk = receipt.holders.iter().filter(|holder| holder.medium == Medium::Disk).map(|holder| holder.node);
+    Reply::map([
+        (Reply::copied(b"owners"), names(&mut receipt.nodes(Part::Owner))),
+        (Reply::copied(b"stand-ins"), names(&mut receipt.nodes(Part::StandIn))),
+        (Reply::copied(b"on-disk"), names(&mut on_disk.into_iter())),
+    ])
+}

@@ -1,0 +1,141 @@
+//! A transaction whose keys are in several slots: what is in one partition is one atomic batch there, and the batches
+//! are independent of each other. A command whose own keys are apart (`MSET`, `SINTER`, `RENAME`) is carried out by
+//! itself, behind what was sent before it.
+//!
+//! Clients send transactions where they mean pipelines (redis-py does unless told otherwise), and most of them are no
+//! more to them than that.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+
+use replica::{Answer, ByteString, Operation, PartitionId, Request};
+
+use crate::command::data::sorting::looks_elsewhere;
+use crate::command::procedures::{self, Call};
+use crate::command::requests::{Deciding, check_name, decide, note_all, reads_first, request};
+use crate::command::{find, start};
+use crate::node::Node;
+use crate::request::arguments::Arguments;
+use crate::request::error::refusal;
+use crate::request::session::{LastWrite, Session};
+use crate::resp::Reply;
+use crate::runtime::gather::Step;
+
+/// How many commands of one transaction may have keys that are apart: each waits for the one before it.
+const COMMANDS_APART: usize = 1_024;
+
+/// What is carried out at once, with places in the transaction.
+enum Stage {
+    /// A batch for each partition, and whose replies are its.
+    Batches(Vec<(Deciding, Vec<usize>)>),
+    /// One command whose keys are apart.
+    Apart(usize, Step),
+}
+
+/// Commands on keys of one partition.
+#[derive(Default)]
+struct Batch {
+    keys: Vec<Vec<u8>>,
+    places: Vec<usize>,
+    commands: Vec<Vec<ByteString>>,
+}
+
+/// Carries out commands whose keys are in several slots.
+///
+/// # Errors
+/// A reply that refuses all of them: nothing has been changed.
+pub(crate) fn exec(commands: Vec<Vec<ByteString>>, session: &mut Session, node: &Arc<Node>) -> Result<Step, Reply> {
+    let (count, mut apart) = (commands.len(), 0);
+    let (mut stages, mut batches) = (VecDeque::new(), BTreeMap::<PartitionId, Batch>::new());
+    for (place, kept) in commands.into_iter().enumerate() {
+        let arguments = Arguments::kept(&kept);
+        let command = find(arguments.get(0));
+        // What is wrong with its arguments is said by the command itself, where the others are.
+        let keys = command.and_then(|command| command.keys_in(&arguments).ok()).unwrap_or_default();
+        keys.iter().try_for_each(|key| check_name(node, key))?;
+        let at = keys.first().map(|key| node.slots.partition_of(key));
+        if let Some(command) = command.filter(|_| {
+            keys.iter().any(|key| Some(node.slots.partition_of(key)) != at) || looks_elsewhere(&arguments, node)
+        }) {
+            apart += 1;
+            if apart > COMMANDS_APART {
+                return Err(Reply::error(format!(
+                    "ERR a transaction takes up to {COMMANDS_APART} commands whose own keys are in several slots"
+                )));
+            }
+            // Within a transaction nothing waits.
+            let id = std::mem::take(&mut session.id);
+            let step = start(command, &arguments, session, node);
+            session.id = id;
+            match &step {
+                // What cannot be done here is said before anything is.
+                Step::Reply(Reply::Error(why)) if why.starts_with("CROSSSLOT") => return Err(Reply::cross_slot()),
+                Step::Wait(_) | Step::Replies(_) => return Err(Reply::cross_slot()),
+                // One with a mistake of its own keeps none of the others back, as in Redis.
+                _ => {}
+            }
+            stages.push_back(Stage::of(std::mem::take(&mut batches), session, node));
+            stages.push_back(Stage::Apart(place, step));
+            continue;
+        }
+        // Without a key it goes with any.
+        let at = at.or_else(|| batches.keys().next().copied()).unwrap_or_else(|| node.slots.partition_of(b""));
+        let batch = batches.entry(at).or_default();
+        batch.keys.extend(keys.into_iter().map(<[u8]>::to_vec));
+        batch.places.push(place);
+        batch.commands.push(kept);
+    }
+    stages.push_back(Stage::of(batches, session, node));
+    Ok(go_on(stages, vec![Reply::Null; count], session.last_write.clone(), node))
+}
+
+impl Stage {
+    fn of(batches: BTreeMap<PartitionId, Batch>, session: &Session, node: &Node) -> Self {
+        let asked = batches.into_iter().map(|(partition, Batch { keys, places, commands })| {
+            let call = Call::Transaction { watched: Vec::new(), commands }.on_behalf_of(&session.user);
+            let key = keys.first().map_or(&b""[..], Vec::as_slice);
+            let asked = request(session, node, key, Operation::Write(call.to_write()));
+            let reads = reads_first(session.quorums, node, key);
+            (Deciding { asked: Request { partition, ..asked }, keys, reads }, places)
+        });
+        let mut batches: Vec<(Deciding, Vec<usize>)> = asked.collect();
+        // Whoever wants to know who took part is told in the order of the commands.
+        batches.sort_by_key(|(_, places)| places.first().copied());
+        Stage::Batches(batches)
+    }
+}
+
+fn go_on(mut stages: VecDeque<Stage>, mut replies: Vec<Reply>, last: LastWrite, node: &Node) -> Step {
+    match stages.pop_front() {
+        None => Reply::Array(replies).into(),
+        Some(Stage::Apart(place, step)) => step.then(move |reply, node| {
+            replies[place] = reply;
+            go_on(stages, replies, last, node)
+        }),
+        Some(Stage::Batches(batches)) => {
+            let (requests, places): (Vec<_>, Vec<Vec<usize>>) = batches.into_iter().unzip();
+            let keys = requests.iter().map(|deciding| deciding.asked.key.clone()).collect();
+            decide(
+                requests,
+                node,
+                Box::new(move |answers, node| {
+                    note_all(&last, keys, &answers);
+                    for (places, answer) in places.iter().zip(answers) {
+                        let said = match answer {
+                            Answer::Written(written) => procedures::said(&written.said.0),
+                            other => refusal(&other, node),
+                        };
+                        match said {
+                            Reply::Array(said) if said.len() == places.len() => {
+                                places.iter().zip(said).for_each(|(place, reply)| replies[*place] = reply);
+                            }
+                            // It is refused as a whole.
+                            other => places.iter().for_each(|place| replies[*place] = other.clone()),
+                        }
+                    }
+                    go_on(stages, replies, last, node)
+                }),
+            )
+        }
+    }
+}

@@ -1,0 +1,174 @@
+//! So many requests are handled at once, from their heads until their answers are taken. Further ones wait, and all do
+//! until the node takes clients; but not whoever asks how it is. Whoever follows merges does so for long, and takes the
+//! place of nobody else; and large bodies come a few at a time.
+
+use std::pin::Pin;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use axum::body::{Body, Bytes, HttpBody};
+use axum::extract::{Request, State};
+use axum::http::StatusCode;
+use axum::middleware::Next;
+use axum::response::{IntoResponse as _, Response};
+use futures_util::StreamExt as _;
+use hyper::body::{Frame, SizeHint};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::time::timeout;
+
+use crate::config::MAX_VALUE_BYTES;
+use crate::http::App;
+use crate::http::problem::{Problem, problem};
+
+/// How many. Each may hold a greatest value on its way out.
+const REQUESTS: usize = 256;
+/// How many follow merges at once; more are refused.
+const FOLLOWERS: usize = 256;
+/// How many pieces of this size all bodies have together, beside the first of each.
+const PIECE_BYTES: usize = 256 * 1024;
+const PIECES: usize = 1_024;
+/// A body of which nothing comes for so long is given up, and so is one that there is no room for by then.
+const SILENT_TIME: Duration = Duration::from_secs(10);
+
+/// There are none to begin with.
+#[derive(Clone)]
+pub(super) struct Turns {
+    free: Arc<Semaphore>,
+    followers: Arc<Semaphore>,
+    pieces: Arc<Semaphore>,
+    have_begun: Arc<AtomicBool>,
+}
+
+impl Default for Turns {
+    fn default() -> Self {
+        Self {
+            free: Arc::new(Semaphore::new(0)),
+            followers: Arc::new(Semaphore::new(FOLLOWERS)),
+            pieces: Arc::new(Semaphore::new(PIECES)),
+            have_begun: Arc::default(),
+        }
+    }
+}
+
+impl Turns {
+    /// The node takes clients from now on.
+    pub(super) fn begin(&self) {
+        self.have_begun.store(true, Ordering::Relaxed);
+        self.free.add_permits(REQUESTS);
+    }
+
+    pub(super) fn have_begun(&self) -> bool {
+        self.have_begun.load(Ordering::Relaxed)
+    }
+
+    /// The node ends. Who has waited for it to begin waits for nothing.
+    pub(super) fn end(&self) {
+        if !self.have_begun() {
+            self.free.close();
+        }
+    }
+}
+
+pub(super) async fn wait(State(app): State<App>, request: Request, next: Next) -> Response {
+    if ["/health", "/ready"].contains(&request.uri().path()) {
+        return next.run(request).await;
+    }
+    let (head, body) = request.into_parts();
+    // Before it has a turn: who sends slowly keeps nobody waiting by that.
+    let (body, _room) = match take_in(body, &app.turns.pieces).await {
+        Ok(taken) => taken,
+        Err(refused) => return refused.into_response(),
+    };
+    let refused = |code, why: &str| problem(StatusCode::SERVICE_UNAVAILABLE, code, why).into_response();
+    let Ok(turn) = Arc::clone(&app.turns.free).acquire_owned().await else {
+        return refused("TRYAGAIN", "the node ends");
+    };
+    let turn = match head.uri.path() {
+        "/merges" => match Arc::clone(&app.turns.followers).try_acquire_owned() {
+            Ok(place) => place,
+            Err(_) => return refused("BUSY", "so many follow merges already (256): go to another node"),
+        },
+        _ => turn,
+    };
+    let response = next.run(Request::from_parts(head, body)).await;
+    response.map(|body| Body::new(Taken { body, has_begun: false, _turn: Some(turn) }))
+}
+
+/// Takes a body in. What has come has its room until the request is answered; what has not come takes none.
+async fn take_in(body: Body, pieces: &Arc<Semaphore>) -> Result<(Body, Option<OwnedSemaphorePermit>), Problem> {
+    let mut room: Option<OwnedSemaphorePermit> = None;
+    let (mut taken, mut parts) = (Vec::new(), body.into_data_stream());
+    while let Some(part) = timeout(SILENT_TIME, parts.next()).await.map_err(|_| {
+        let why = format!("nothing of the body has come for {} s", SILENT_TIME.as_secs());
+        problem(StatusCode::REQUEST_TIMEOUT, "TIMEOUT", &why)
+    })? {
+        taken.extend_from_slice(&part.map_err(|why| problem(StatusCode::BAD_REQUEST, "ERR", &why.to_string()))?);
+        // What is too long whoever reads it says.
+        if taken.len() as u64 > MAX_VALUE_BYTES {
+            break;
+        }
+        let lacks = taken.len() / PIECE_BYTES - room.as_ref().map_or(0, OwnedSemaphorePermit::num_permits);
+        if lacks > 0 {
+            let more = timeout(SILENT_TIME, Arc::clone(pieces).acquire_many_owned(lacks as u32)).await;
+            let Ok(Ok(more)) = more else {
+                let why = "the node has its hands full of large bodies: try again";
+                return Err(problem(StatusCode::SERVICE_UNAVAILABLE, "BUSY", why));
+            };
+            match &mut room {
+                Some(room) => room.merge(more),
+                None => room = Some(more),
+            }
+        }
+    }
+    Ok((Body::from(taken), room))
+}
+
+/// An answer whose turn is over when it has been taken, or given up.
+struct Taken {
+    body: Body,
+    /// Is a part of it on its way? Whoever sends it lets go of a body that says it is at its end, while the client has
+    /// yet to take that part.
+    has_begun: bool,
+    _turn: Option<OwnedSemaphorePermit>,
+}
+
+impl HttpBody for Taken {
+    type Data = Bytes;
+    type Error = axum::Error;
+
+    fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, axum::Error>>> {
+        self.has_begun = true;
+        Pin::new(&mut self.body).poll_frame(cx)
+    }
+
+    fn is_end_stream(&self) -> bool {
+        !self.has_begun && self.body.is_end_stream()
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        self.body.size_hint()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The story: an answer of one part counted as taken once that part was on its way, and a thousand clients who took
+    /// nothing could have a greatest value each.
+    #[test]
+    fn an_answer_is_not_at_its_end_while_its_only_part_is_on_its_way() {
+        let room = Arc::new(Semaphore::new(1));
+        let turn = Arc::clone(&room).try_acquire_owned().ok();
+        let mut taken = Taken { body: Body::from("value"), has_begun: false, _turn: turn };
+        let mut context = Context::from_waker(std::task::Waker::noop());
+        assert!(matches!(Pin::new(&mut taken).poll_frame(&mut context), Poll::Ready(Some(Ok(_)))));
+        assert!(!taken.is_end_stream() && room.available_permits() == 0);
+        assert!(matches!(Pin::new(&mut taken).poll_frame(&mut context), Poll::Ready(None)));
+        drop(taken);
+        assert_eq!(room.available_permits(), 1);
+        assert!(Taken { body: Body::empty(), has_begun: false, _turn: None }.is_end_stream());
+    }
+}

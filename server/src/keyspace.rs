@@ -1,0 +1,12 @@
+//! Slots, buckets, context tokens and the encodings of values.
+
+pub mod buckets;
+pub mod cursors;
+pub mod dump;
+pub mod functions;
+pub mod geo;
+pub mod merge_report;
+pub mod scripts;
+pub mod slots;
+pub mod stream;
+pub mod token;

@@ -1,0 +1,293 @@
+//! Consumer groups, as they are kept: notes beside a stream's entries, which go with the stream and are no part of it.
+//!
+//! ```text
+//! 'G'                             -> nothing      there have been groups
+//! 'g' group                       -> Progress     how far the group has come, and which entries it has read (progress.rs)
+//! 'c' length:4 group consumer     -> Consumer     length: the group's, big-endian
+//! 'p' length:4 group id:16        -> Delivery     an entry that a consumer was given, and nobody has acknowledged
+//! ```
+//! Two sides of a partition may each give an entry to somebody: it is given at least once. Of what both have noted, the
+//! later counts.
+
+use std::ops::ControlFlow;
+
+use crdt::reading;
+use replica::{ByteString, CellId, CellKind, CellState, Keys, Read, Start, StoreError, Write};
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+
+use crate::config::MAX_NAME_BYTES;
+use crate::keyspace::stream::EntryId;
+use crate::keyspace::stream::progress::Marks;
+
+/// How far a group has come.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Progress {
+    /// The last entry that somebody was given.
+    pub last: EntryId,
+}
+
+/// One that reads.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Consumer {
+    /// When it was last given something, or made, in milliseconds since 1970.
+    pub seen_ms: u64,
+}
+
+/// An entry that was given to somebody and is not acknowledged.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Delivery {
+    /// When, in milliseconds since 1970.
+    pub at_ms: u64,
+    /// How often.
+    pub times: u64,
+    /// To whom.
+    pub consumer: ByteString,
+}
+
+/// The name of a note where a stream is written down entry by entry: no entry is 0-0, and none has so long a name.
+#[must_use]
+pub fn beside_entries(name: &[u8]) -> ByteString {
+    ByteString([&EntryId::MIN.name().0, name].concat())
+}
+
+/// The name of the note, if it is one.
+#[must_use]
+pub fn note_beside_entries(name: &[u8]) -> Option<&[u8]> {
+    let name = name.strip_prefix(&EntryId::MIN.name().0[..])?;
+    is_note(name).then_some(name)
+}
+
+/// Can a note have this name?
+pub(crate) fn is_note(name: &[u8]) -> bool {
+    matches!(name.first(), Some(b'G' | b'g' | b'c' | b'p')) && name.len() <= NAME_BYTES
+}
+
+/// How long the name of a note is at most: those of a group and of a consumer, and what stands before them.
+const NAME_BYTES: usize = 2 * MAX_NAME_BYTES as usize + 32;
+
+/// The last entry that a group was given, of whichever came furthest: an entry that is added must come behind it, be the
+/// stream empty by now. O(1) where there was never a group.
+///
+/// # Errors
+/// [`StoreError`] if a record cannot be read.
+pub fn last_given(key: &[u8], keys: &Keys<'_, '_>) -> Result<Option<EntryId>, StoreError> {
+    let any = CellId { kind: CellKind::Note, name: ANY.to_vec() };
+    let has_any = keys.read(key, &Read::Cells(vec![any.clone()]))?.cell(&any).is_some_and(|cell| !cell.live.is_empty());
+    if !has_any {
+        return Ok(None);
+    }
+    let last = groups(key, keys)?.into_iter().map(|(_, progress)| progress.last).max();
+    Ok(last.filter(|last| *last > EntryId::MIN))
+}
+
+const ANY: &[u8] = b"G";
+
+fn within(table: u8, group: &[u8], rest: &[u8]) -> Vec<u8> {
+    [&[table][..], &(group.len() as u32).to_be_bytes(), group, rest].concat()
+}
+
+fn progress_name(group: &[u8]) -> Vec<u8> {
+    [b"g", group].concat()
+}
+
+/// The marks in a note, if it is that of a group's progress.
+pub(crate) fn marks_in(name: &[u8], cell: &CellState) -> Option<Marks> {
+    name.starts_with(b"g").then(|| Marks::of(cell))?
+}
+
+/// The value with which a note of a copied stream is written, once the entries are there.
+pub(crate) fn copied_note(name: &[u8], value: &ByteString, keys: &Keys<'_, '_>) -> ByteString {
+    name.starts_with(b"g").then(|| Marks::adopted(&value.0, keys)).flatten().unwrap_or_else(|| value.clone())
+}
+
+/// The greatest, which is the latest, of what the sides of a partition have noted.
+fn latest<T: DeserializeOwned + Ord>(cell: &CellState) -> Option<T> {
+    reading::siblings(&cell.live).iter().filter_map(|sibling| postcard::from_bytes(&sibling.value).ok()).max()
+}
+
+fn note<T: Serialize>(name: Vec<u8>, value: &T) -> (ByteString, ByteString) {
+    // Writing into memory does not fail for such types.
+    (ByteString(name), ByteString(postcard::to_allocvec(value).unwrap_or_default()))
+}
+
+/// What is to be noted of a group, or forgotten, in one write each.
+#[derive(Debug, Default)]
+pub struct Notes {
+    put: Vec<(ByteString, ByteString)>,
+    removed: Vec<ByteString>,
+}
+
+impl Notes {
+    /// Notes how far a group has come.
+    pub fn progress(&mut self, group: &[u8], last: EntryId) {
+        self.put.push(note(progress_name(group), &Progress { last }));
+    }
+
+    /// Notes which entries a group has read, as [`Marks`] encodes it.
+    pub(crate) fn marks(&mut self, group: &[u8], note: ByteString) {
+        self.put.push((ByteString(progress_name(group)), note));
+    }
+
+    /// Notes that there are groups: who looks for them often is told so by this one note.
+    pub fn has_groups(&mut self) {
+        self.put.push((ByteString::from(ANY), ByteString::default()));
+    }
+
+    /// Notes that there is a consumer, who was given something now.
+    pub fn consumer(&mut self, group: &[u8], name: &[u8], now_ms: u64) {
+        self.put.push(note(within(b'c', group, name), &Consumer { seen_ms: now_ms }));
+    }
+
+    /// Notes to whom an entry was given.
+    pub fn delivery(&mut self, group: &[u8], id: EntryId, delivery: &Delivery) {
+        self.put.push(note(within(b'p', group, &id.name().0), delivery));
+    }
+
+    /// Forgets that an entry is to be acknowledged.
+    pub fn settled(&mut self, group: &[u8], id: EntryId) {
+        self.removed.push(ByteString(within(b'p', group, &id.name().0)));
+    }
+
+    /// Forgets a consumer.
+    pub fn no_consumer(&mut self, group: &[u8], name: &[u8]) {
+        self.removed.push(ByteString(within(b'c', group, name)));
+    }
+
+    /// The names and values of the notes to be written.
+    pub(crate) fn into_cells(self) -> Vec<(ByteString, ByteString)> {
+        self.put
+    }
+
+    /// Writes them; says how many there were of those that were removed.
+    ///
+    /// # Errors
+    /// As writes have it.
+    pub fn write(self, key: &[u8], keys: &mut Keys<'_, '_>) -> Result<u64, replica::Failure> {
+        if !self.put.is_empty() {
+            keys.write(key, &Write::Put(CellKind::Note, self.put))?;
+        }
+        match self.removed.is_empty() {
+            true => Ok(0),
+            false => Ok(keys.write(key, &Write::Remove(CellKind::Note, self.removed))?.changed),
+        }
+    }
+}
+
+/// A group of a stream.
+#[derive(Clone, Copy, Debug)]
+pub struct Group<'k> {
+    /// The stream.
+    pub key: &'k [u8],
+    /// Its name.
+    pub name: &'k [u8],
+}
+
+impl Group<'_> {
+    /// How far it has come; nothing if there is none.
+    ///
+    /// # Errors
+    /// [`StoreError`] if a record cannot be read.
+    pub fn progress(&self, keys: &Keys<'_, '_>) -> Result<Option<Progress>, StoreError> {
+        self.get(progress_name(self.name), keys)
+    }
+
+    /// Which entries it has read; nothing if there is no such group.
+    pub(crate) fn marks(&self, keys: &Keys<'_, '_>) -> Result<Option<Marks>, StoreError> {
+        let id = CellId { kind: CellKind::Note, name: progress_name(self.name) };
+        Ok(keys.read(self.key, &Read::Cells(vec![id.clone()]))?.cell(&id).and_then(Marks::of))
+    }
+
+    /// One of its consumers.
+    ///
+    /// # Errors
+    /// As [`Group::progress`].
+    pub fn consumer(&self, name: &[u8], keys: &Keys<'_, '_>) -> Result<Option<Consumer>, StoreError> {
+        self.get(within(b'c', self.name, name), keys)
+    }
+
+    /// To whom an entry was given that is not acknowledged.
+    ///
+    /// # Errors
+    /// As [`Group::progress`].
+    pub fn delivery(&self, id: EntryId, keys: &Keys<'_, '_>) -> Result<Option<Delivery>, StoreError> {
+        self.get(within(b'p', self.name, &id.name().0), keys)
+    }
+
+    fn get<T: DeserializeOwned + Ord>(&self, name: Vec<u8>, keys: &Keys<'_, '_>) -> Result<Option<T>, StoreError> {
+        let id = CellId { kind: CellKind::Note, name };
+        let found = keys.read(self.key, &Read::Cells(vec![id.clone()]))?;
+        Ok(found.cell(&id).and_then(latest))
+    }
+
+    /// Forgets it, with all that was noted of it.
+    ///
+    /// # Errors
+    /// As [`Group::progress`].
+    pub fn forget(&self, keys: &Keys<'_, '_>, notes: &mut Notes) -> Result<(), StoreError> {
+        notes.removed.push(ByteString(progress_name(self.name)));
+        self.consumers(keys)?.iter().for_each(|(name, _)| notes.no_consumer(self.name, name));
+        self.deliveries(EntryId::MIN, keys, &mut |id, _| {
+            notes.settled(self.name, id);
+            ControlFlow::Continue(())
+        })
+    }
+
+    /// Its consumers, by their names.
+    ///
+    /// # Errors
+    /// As [`Group::progress`].
+    pub fn consumers(&self, keys: &Keys<'_, '_>) -> Result<Vec<(Vec<u8>, Consumer)>, StoreError> {
+        let mut consumers = Vec::new();
+        let prefix = within(b'c', self.name, b"");
+        walk(self.key, &prefix, &prefix, keys, &mut |name, cell| {
+            consumers.extend(latest(cell).map(|consumer| (name.to_vec(), consumer)));
+            ControlFlow::Continue(())
+        })?;
+        Ok(consumers)
+    }
+
+    /// Visits what is not acknowledged, from an entry on, in the order of the ids.
+    ///
+    /// # Errors
+    /// As [`Group::progress`].
+    pub fn deliveries(
+        &self,
+        from: EntryId,
+        keys: &Keys<'_, '_>,
+        visit: &mut dyn FnMut(EntryId, Delivery) -> ControlFlow<()>,
+    ) -> Result<(), StoreError> {
+        let (prefix, from) = (within(b'p', self.name, b""), within(b'p', self.name, &from.name().0));
+        walk(self.key, &prefix, &from, keys, &mut |name, cell| match (EntryId::from_name(name), latest(cell)) {
+            (Some(id), Some(delivery)) => visit(id, delivery),
+            _ => ControlFlow::Continue(()),
+        })
+    }
+}
+
+/// The groups of a stream, by their names.
+///
+/// # Errors
+/// As [`Group::progress`].
+pub fn groups(key: &[u8], keys: &Keys<'_, '_>) -> Result<Vec<(Vec<u8>, Progress)>, StoreError> {
+    let mut groups = Vec::new();
+    walk(key, b"g", b"g", keys, &mut |name, cell| {
+        groups.extend(latest(cell).map(|progress| (name.to_vec(), progress)));
+        ControlFlow::Continue(())
+    })?;
+    Ok(groups)
+}
+
+/// Visits the notes of a prefix, without it, from a name on.
+fn walk(
+    key: &[u8],
+    prefix: &[u8],
+    from: &[u8],
+    keys: &Keys<'_, '_>,
+    visit: &mut dyn FnMut(&[u8], &CellState) -> ControlFlow<()>,
+) -> Result<(), StoreError> {
+    keys.walk(key, CellKind::Note, Start::From(from), &mut |name, cell| match name.strip_prefix(prefix) {
+        Some(name) => visit(name, cell),
+        None => ControlFlow::Break(()),
+    })
+}

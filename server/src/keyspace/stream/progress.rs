@@ -1,0 +1,173 @@
+//! Which entries a consumer group has read: the merge rule of groups.
+//!
+//! The last id alone does not say that, because a merge can bring entries below it. So a group keeps marks. Each covers the
+//! entries up to an id that its writer knew of, and an entry is unread while no mark of any sibling covers it.
+//!
+//! ```text
+//! note = postcard of Progress, postcard of the marks
+//! ```
+//! An earlier release reads only the first part, and writes only that: it covers everything up to its id.
+
+use std::collections::HashMap;
+use std::hash::{BuildHasher as _, RandomState};
+use std::ops::ControlFlow;
+use std::sync::{Mutex, PoisonError};
+
+use crdt::reading;
+use replica::{Actor, ByteString, CellKind, CellState, Context, Dot, Keys, Start, StoreError};
+use serde::{Deserialize, Serialize};
+
+use crate::keyspace::stream::EntryId;
+use crate::keyspace::stream::group::Progress;
+
+/// So many searches for late entries are remembered.
+const SEARCHES: usize = 10_000;
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+struct Mark {
+    last: EntryId,
+    /// Who wrote it, and the events it had seen. What that actor adds later has a higher id. `None` is all events.
+    seen: Option<(Actor, Context)>,
+    /// Entries that it leaves out, in their order. Only a copy has any, since its entries have new dots.
+    unread: Vec<EntryId>,
+}
+
+impl Mark {
+    fn now(last: EntryId, keys: &Keys<'_, '_>) -> Self {
+        Self { last, seen: Some((keys.next_dot().actor, keys.clock().clone())), unread: Vec::new() }
+    }
+
+    fn covers(&self, id: EntryId, dot: &Dot) -> bool {
+        let is_seen = self.seen.as_ref().is_none_or(|(_, seen)| seen.contains(dot));
+        id <= self.last && is_seen && self.unread.binary_search(&id).is_err()
+    }
+
+    /// Does it cover every entry up to its id that a replica with this clock can have?
+    fn is_complete(&self, clock: &Context) -> bool {
+        let has_seen_all = |(by, seen): &(Actor, Context)| Context::everything_of(by).covers(&clock.minus(seen));
+        self.unread.is_empty() && self.seen.as_ref().is_none_or(has_seen_all)
+    }
+}
+
+/// Searches that found no late entry, so that a consumer that polls does not repeat them.
+#[derive(Debug, Default)]
+pub(crate) struct Searches(RandomState, Mutex<HashMap<u64, Mark>>);
+
+/// The marks of one group.
+pub(crate) struct Marks {
+    /// The highest id that it was given.
+    pub(crate) last: EntryId,
+    marks: Vec<Mark>,
+    /// The dots of its note.
+    version: Vec<Dot>,
+}
+
+fn note(last: EntryId, marks: &[Mark]) -> ByteString {
+    // Writing into memory does not fail for such types.
+    ByteString(postcard::to_allocvec(&(Progress { last }, marks)).unwrap_or_default())
+}
+
+fn marks_in(note: &[u8]) -> Vec<Mark> {
+    let Ok((Progress { last }, rest)) = postcard::take_from_bytes(note) else { return Vec::new() };
+    postcard::from_bytes(rest).unwrap_or_else(|_| vec![Mark { last, seen: None, unread: Vec::new() }])
+}
+
+impl Marks {
+    /// Reads a group's note.
+    pub(crate) fn of(cell: &CellState) -> Option<Self> {
+        let marks: Vec<Mark> =
+            reading::siblings(&cell.live).iter().flat_map(|sibling| marks_in(&sibling.value)).collect();
+        let last = marks.iter().map(|mark: &Mark| mark.last).max()?;
+        Some(Self { last, marks, version: cell.live.dots().copied().collect() })
+    }
+
+    /// The note of a group that skips what is seen up to an id.
+    pub(crate) fn skipping(last: EntryId, keys: &Keys<'_, '_>) -> ByteString {
+        note(last, &[Mark::now(last, keys)])
+    }
+
+    pub(crate) fn is_unread(&self, id: EntryId, entry: &CellState) -> bool {
+        entry.live.dots().any(|dot| !self.marks.iter().any(|mark| mark.covers(id, dot)))
+    }
+
+    /// The note for a copy of the stream, given its unread entries up to the last id, in their order.
+    pub(crate) fn for_copy(&self, late: Vec<EntryId>) -> ByteString {
+        note(self.last, &[Mark { last: self.last, seen: None, unread: late }])
+    }
+
+    /// Ties the note of a copy to the entries that were just written, so that it covers no concurrent ones.
+    pub(crate) fn adopted(copied: &[u8], keys: &Keys<'_, '_>) -> Option<ByteString> {
+        let Mark { last, unread, .. } = marks_in(copied).into_iter().max_by_key(|mark| mark.last)?;
+        Some(note(last, &[Mark { unread, ..Mark::now(last, keys) }]))
+    }
+
+    /// Visits the unread entries in their order. O(visited) as long as only one node writes, else O(entries) once.
+    pub(crate) fn walk_unread(
+        &self,
+        key: &[u8],
+        keys: &Keys<'_, '_>,
+        Searches(hasher, searches): &Searches,
+        visit: &mut dyn FnMut(EntryId, &CellState) -> ControlFlow<()>,
+    ) -> Result<(), StoreError> {
+        let (name, lock) =
+            (hasher.hash_one((key, &self.version)), || searches.lock().unwrap_or_else(PoisonError::into_inner));
+        let complete =
+            |marks: &[Mark]| marks.iter().filter(|mark| mark.is_complete(keys.clock())).map(|mark| mark.last).max();
+        let mut from = complete(&self.marks).unwrap_or(EntryId::MIN);
+        if from < self.last {
+            from = from.max(complete(lock().get(&name).cloned().as_slice()).unwrap_or(from));
+        }
+        let mut has_late = false;
+        keys.walk(key, CellKind::Entry, Start::After(&from.name().0), &mut |name, cell| {
+            let Some(id) = EntryId::from_name(name).filter(|id| self.is_unread(*id, cell)) else {
+                return ControlFlow::Continue(());
+            };
+            has_late |= id <= self.last;
+            visit(id, cell)
+        })?;
+        if from < self.last && !has_late && !keys.may_only_look() {
+            let mut searches = lock();
+            if searches.len() >= SEARCHES {
+                searches.clear();
+            }
+            searches.insert(name, Mark::now(self.last, keys));
+        }
+        Ok(())
+    }
+
+    /// The unread entries up to the last id.
+    pub(crate) fn late(
+        &self,
+        key: &[u8],
+        keys: &Keys<'_, '_>,
+        searches: &Searches,
+    ) -> Result<Vec<EntryId>, StoreError> {
+        let mut late = Vec::new();
+        self.walk_unread(key, keys, searches, &mut |id, _| {
+            late.extend((id <= self.last).then_some(id));
+            if id < self.last { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+        })?;
+        Ok(late)
+    }
+
+    /// The note after all unread entries up to an id were delivered, which had these dots.
+    pub(crate) fn advanced(self, to: EntryId, delivered: &Context, keys: &Keys<'_, '_>) -> ByteString {
+        let mut mark = Mark::now(to, keys);
+        // A read repair brings entries before the clock has them.
+        if let Some((_, seen)) = &mut mark.seen {
+            seen.union(delivered);
+        }
+        self.note_with(mark)
+    }
+
+    /// The note in which a new mark replaces those that reach no further.
+    fn note_with(mut self, new: Mark) -> ByteString {
+        let last = self.last.max(new.last);
+        self.marks.retain(|mark| mark.last > new.last);
+        self.marks.push(new);
+        note(last, &self.marks)
+    }
+}
+
+#[cfg(test)]
+mod laws;

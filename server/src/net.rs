@@ -1,0 +1,5 @@
+//! Network building blocks: addresses, TLS and the arrival time of requests.
+
+pub mod address;
+pub(crate) mod arrival;
+pub mod tls;

@@ -1,0 +1,96 @@
+//! Since when a client waits: what it has sent lies with the system until its connection has had its turn, or, where this
+//! process was stopped, until that goes on.
+
+use std::time::Duration;
+
+use tokio::net::TcpStream;
+use tokio_rustls::server::TlsStream;
+
+use crate::net::tls::Duplex;
+
+/// A client's connection, encrypted or not.
+pub(crate) trait Connected: Duplex {
+    /// The system's end of it.
+    fn socket(&self) -> &TcpStream;
+}
+
+impl Connected for TcpStream {
+    fn socket(&self) -> &TcpStream {
+        self
+    }
+}
+
+impl Connected for TlsStream<TcpStream> {
+    fn socket(&self) -> &TcpStream {
+        self.get_ref().0
+    }
+}
+
+/// Has the system note when something comes. (It costs nothing that could be measured, and cannot be had afterwards.)
+#[cfg(target_os = "linux")]
+pub(crate) fn note(socket: &TcpStream) {
+    let _ = nix::sys::socket::setsockopt(socket, nix::sys::socket::sockopt::ReceiveTimestampns, &true);
+}
+
+/// For how long there has been something to read, or the last part of it, by the clock on the wall. One call of the system.
+#[cfg(target_os = "linux")]
+pub(crate) fn waited(socket: &TcpStream) -> Duration {
+    use std::io::IoSliceMut;
+    use std::os::fd::AsRawFd as _;
+    use std::time::SystemTime;
+
+    use nix::cmsg_space;
+    use nix::sys::socket::{ControlMessageOwned, MsgFlags, recvmsg};
+    use nix::sys::time::TimeSpec;
+
+    let (mut first, mut space) = ([0], cmsg_space!(TimeSpec));
+    let (mut into, flags) = ([IoSliceMut::new(&mut first)], MsgFlags::MSG_PEEK | MsgFlags::MSG_DONTWAIT);
+    let peeked = recvmsg::<()>(socket.as_raw_fd(), &mut into, Some(&mut space), flags);
+    let came = peeked.ok().and_then(|peeked| {
+        peeked.cmsgs().ok()?.find_map(|said| match said {
+            ControlMessageOwned::ScmTimestampns(at) => Some(SystemTime::UNIX_EPOCH + Duration::from(at)),
+            _ => None,
+        })
+    });
+    came.and_then(|came| came.elapsed().ok()).unwrap_or_default()
+}
+
+/// Other systems do not say when something came by TCP.
+#[cfg(not(target_os = "linux"))]
+pub(crate) fn note(_: &TcpStream) {}
+
+/// Nothing is known of it.
+#[cfg(not(target_os = "linux"))]
+pub(crate) fn waited(_: &TcpStream) -> Duration {
+    Duration::ZERO
+}
+
+#[cfg(all(test, target_os = "linux"))]
+mod tests {
+    use std::io::{Read as _, Write as _};
+    use std::time::Duration;
+
+    use tokio::net::{TcpListener, TcpStream};
+
+    use super::{note, waited};
+
+    #[test]
+    fn the_system_knows_for_how_long_something_waits() {
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_io().build().unwrap();
+        runtime.block_on(async {
+            let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+            let client = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
+            let (server, _) = listener.accept().await.unwrap();
+            note(&server);
+            assert_eq!(waited(&server), Duration::ZERO, "there is nothing");
+            let (mut client, mut sent) = (client.into_std().unwrap(), 0);
+            // The system begins to note times a moment after it was first asked to.
+            while waited(&server) < Duration::from_millis(50) {
+                sent += client.write(b"GET k").unwrap();
+                std::thread::sleep(Duration::from_millis(50));
+            }
+            let (mut server, mut read) = (server.into_std().unwrap(), vec![0; 2 * sent]);
+            assert_eq!(server.read(&mut read).unwrap(), sent, "it is still there");
+        });
+    }
+}

@@ -1,0 +1,259 @@
+//! The certificates a running node shows: read anew when their files are replaced, and looked after until they run out.
+//! What is connected stays so; who comes next meets the new ones.
+
+use std::os::unix::fs::MetadataExt as _;
+use std::path::PathBuf;
+use std::sync::{Arc, PoisonError, RwLock};
+use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+
+use rustls::client::WebPkiServerVerifier;
+use rustls::client::danger::ServerCertVerifier as _;
+use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
+use rustls::{CertificateError, RootCertStore};
+use tokio::time::{MissedTickBehavior, interval};
+use tokio_rustls::TlsAcceptor;
+
+use crate::error::Error;
+use crate::net::tls::{NODE_NAME, PeerTls, TlsOptions, chain, for_clients};
+use crate::node::Node;
+
+/// How often it is looked whether a file was replaced.
+const LOOK_TIME: Duration = Duration::from_secs(5);
+/// So long before a certificate runs out it is said, every day.
+const SOON: Duration = Duration::from_secs(30 * DAY.as_secs());
+const DAY: Duration = Duration::from_secs(24 * 60 * 60);
+/// After all that certificates say (9999-12-31).
+const NEVER: UnixTime = UnixTime::since_unix_epoch(Duration::from_secs(253_402_300_799));
+
+/// What tells one state of a file from another: when it, or who may read it, was changed, to the nanosecond, and its length.
+type Stamp = Option<(i64, i64, u64)>;
+
+/// What the flags about TLS come to, at present.
+pub struct Certificates {
+    options: TlsOptions,
+    now: RwLock<Now>,
+}
+
+struct Now {
+    stamps: Vec<Stamp>,
+    clients: Option<TlsAcceptor>,
+    nodes: Option<PeerTls>,
+    run_out: Vec<RunsOut>,
+}
+
+/// A certificate that will not be valid for ever.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct RunsOut {
+    /// Who is shown it: `clients` or `nodes`.
+    pub(crate) shown_to: &'static str,
+    /// Where it is.
+    pub(crate) path: PathBuf,
+    /// Until then it is valid, and all that vouch for it.
+    pub(crate) at: SystemTime,
+}
+
+impl Certificates {
+    /// As the flags say.
+    ///
+    /// # Errors
+    /// [`Error::Tls`] if a file cannot be read, or does not hold what it should.
+    pub fn new(options: &TlsOptions) -> Result<Self, Error> {
+        Ok(Self { options: options.clone(), now: RwLock::new(Now::read(options)?) })
+    }
+
+    /// What takes clients' connections by TLS, those of HTTP among them, if the flags say so.
+    pub(crate) fn for_clients(&self) -> Option<TlsAcceptor> {
+        self.now(|now| now.clients.clone())
+    }
+
+    /// Both ends of TLS between nodes, if the flags say so.
+    pub(crate) fn for_nodes(&self) -> Option<PeerTls> {
+        self.now(|now| now.nodes.clone())
+    }
+
+    /// Those that are shown, and until when.
+    pub(crate) fn run_out(&self) -> Vec<RunsOut> {
+        self.now(|now| now.run_out.clone())
+    }
+
+    fn now<R>(&self, look: impl FnOnce(&Now) -> R) -> R {
+        look(&self.now.read().unwrap_or_else(PoisonError::into_inner))
+    }
+
+    /// Reads the files again if one of them was replaced, and says whether that was so.
+    ///
+    /// # Errors
+    /// As [`Certificates::new`]; then all stays as it was until a file changes again: a new certificate may be there
+    /// before its key.
+    fn renew(&self) -> Result<bool, Error> {
+        let stamps = stamps(&self.options);
+        if self.now(|now| now.stamps == stamps) {
+            return Ok(false);
+        }
+        let reloaded = self.reload();
+        if reloaded.is_err() {
+            self.now.write().unwrap_or_else(PoisonError::into_inner).stamps = stamps;
+        }
+        reloaded
+    }
+
+    /// Reads the files again, and says whether there are any.
+    ///
+    /// # Errors
+    /// As [`Certificates::new`]; the certificates stay as they were.
+    pub(crate) fn reload(&self) -> Result<bool, Error> {
+        let fresh = Now::read(&self.options)?;
+        let has_files = !fresh.stamps.is_empty();
+        *self.now.write().unwrap_or_else(PoisonError::into_inner) = fresh;
+        Ok(has_files)
+    }
+}
+
+impl Now {
+    fn read(options: &TlsOptions) -> Result<Self, Error> {
+        // A file that is replaced meanwhile is read again.
+        let stamps = stamps(options);
+        let (clients, nodes) = (for_clients(options)?, PeerTls::new(options)?);
+        let shown =
+            [("clients", &options.tls_cert, None), ("nodes", &options.peer_tls_cert, options.peer_tls_ca.as_ref())];
+        let mut run_out = Vec::new();
+        for (shown_to, path, ca) in shown {
+            let Some(path) = path else { continue };
+            let own = chain(path)?.iter().filter_map(runs_out).min();
+            // Of several that vouch for nodes the last counts: the others are there until all have certificates of it.
+            let authorities = ca.map(|ca| chain(ca)).transpose()?.unwrap_or_default();
+            let vouched = authorities.iter().map(|ca| runs_out(ca).unwrap_or(NEVER)).max().filter(|at| *at < NEVER);
+            let at = own.into_iter().chain(vouched).min().map(|at| UNIX_EPOCH + Duration::from_secs(at.as_secs()));
+            run_out.extend(at.map(|at| RunsOut { shown_to, path: path.clone(), at }));
+        }
+        Ok(Self { stamps, clients, nodes, run_out })
+    }
+}
+
+fn stamps(options: &TlsOptions) -> Vec<Stamp> {
+    let TlsOptions { tls_cert, tls_key, tls_ca, peer_tls_cert, peer_tls_key, peer_tls_ca, .. } = options;
+    let files = [tls_cert, tls_key, tls_ca, peer_tls_cert, peer_tls_key, peer_tls_ca].into_iter().flatten();
+    let stamp = |path: &PathBuf| std::fs::metadata(path).ok().map(|file| (file.ctime(), file.ctime_nsec(), file.len()));
+    files.map(stamp).collect()
+}
+
+/// The last moment at which a certificate is valid; nothing if it always is. Whoever checks one for a time after all
+/// times is told: this is looked at first, whoever vouches for it.
+fn runs_out(certificate: &CertificateDer<'_>) -> Option<UnixTime> {
+    let mut itself = RootCertStore::empty();
+    itself.add(certificate.clone()).ok()?;
+    let verifier = WebPkiServerVerifier::builder(Arc::new(itself)).build().ok()?;
+    let name = ServerName::try_from(NODE_NAME).ok()?;
+    match verifier.verify_server_cert(certificate, &[], &name, &[], NEVER) {
+        Err(rustls::Error::InvalidCertificate(CertificateError::ExpiredContext { not_after, .. })) => Some(not_after),
+        _ => None,
+    }
+}
+
+/// Takes what files are replaced by, and warns of what runs out, until the process ends.
+pub(crate) async fn look_after_certificates(node: Arc<Node>) {
+    if node.certificates.now(|now| now.stamps.is_empty()) {
+        return;
+    }
+    let mut looks = interval(LOOK_TIME);
+    looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut said: Option<Instant> = None;
+    loop {
+        looks.tick().await;
+        match node.certificates.renew() {
+            Ok(false) => {}
+            Ok(true) => {
+                tracing::info!("the certificates were read again: who connects from now on is shown the new ones");
+                said = None;
+            }
+            Err(why) => tracing::warn!("{why}; the node goes on with the certificates it has"),
+        }
+        if said.is_none_or(|said| said.elapsed() >= DAY) {
+            said = Some(Instant::now());
+            node.certificates.run_out().iter().filter_map(warning).for_each(|warning| tracing::warn!("{warning}"));
+        }
+    }
+}
+
+/// What is said of a certificate that runs out soon.
+fn warning(RunsOut { shown_to, path, at }: &RunsOut) -> Option<String> {
+    let left = at.duration_since(SystemTime::now()).unwrap_or_default();
+    let when = match left.as_secs() / DAY.as_secs() {
+        _ if left.is_zero() => "has run out".to_owned(),
+        0 => "runs out within a day".to_owned(),
+        days => format!("runs out in {days} days"),
+    };
+    (left < SOON).then(|| {
+        let path = path.display();
+        format!("the certificate shown to {shown_to} ({path}) {when}: replace the file, or the authority's, and it is taken without a restart")
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use std::path::Path;
+
+    use rcgen::{BasicConstraints, CertificateParams, IsCa, Issuer, KeyPair, date_time_ymd};
+
+    use super::*;
+
+    fn write(directory: &Path, name: &str, pem: &str) -> PathBuf {
+        let path = directory.join(name);
+        std::fs::write(&path, pem).expect("it is written");
+        path
+    }
+
+    /// An authority that is valid until the beginning of a year.
+    fn authority(year: i32) -> (Issuer<'static, KeyPair>, String) {
+        let (key, mut ca) = (KeyPair::generate().expect("a key"), CertificateParams::default());
+        ca.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+        ca.not_after = date_time_ymd(year, 1, 1);
+        let pem = ca.self_signed(&key).expect("a certificate").pem();
+        (Issuer::new(ca, key), pem)
+    }
+
+    fn since_1970(at: SystemTime) -> u64 {
+        at.duration_since(UNIX_EPOCH).expect("it is later").as_secs()
+    }
+
+    #[test]
+    fn the_first_to_run_out_of_all_that_are_needed_counts() {
+        let directory = tempfile::tempdir().expect("a directory");
+        let of_year = |year| date_time_ymd(year, 1, 1).unix_timestamp() as u64;
+        let (issuer, ca) = authority(2040);
+        let (_, older) = authority(2030);
+        for (year, vouched, expected) in [
+            (2035, ca.clone(), of_year(2035)),
+            (2045, ca.clone(), of_year(2040)),
+            // While they are changed there are two.
+            (2035, format!("{older}{ca}"), of_year(2035)),
+        ] {
+            let (key, mut own) = (KeyPair::generate().expect("a key"), CertificateParams::default());
+            own.not_after = date_time_ymd(year, 1, 1);
+            let own = own.signed_by(&key, &issuer).expect("a certificate").pem();
+            let options = TlsOptions {
+                peer_tls_cert: Some(write(directory.path(), "node.pem", &own)),
+                peer_tls_key: Some(write(directory.path(), "node.key", &key.serialize_pem())),
+                peer_tls_ca: Some(write(directory.path(), "ca.pem", &vouched)),
+                ..TlsOptions::default()
+            };
+            let certificates = Certificates::new(&options).expect("they are sound");
+            let [RunsOut { shown_to: "nodes", at, .. }] = certificates.run_out()[..] else { panic!("one is shown") };
+            assert_eq!(since_1970(at), expected);
+        }
+    }
+
+    #[test]
+    fn it_is_said_a_month_before() {
+        let runs_out = |days: u64| RunsOut {
+            shown_to: "nodes",
+            path: PathBuf::from("node.pem"),
+            at: SystemTime::now() + Duration::from_secs(days * DAY.as_secs() + 60),
+        };
+        assert_eq!(warning(&runs_out(30)), None);
+        assert!(warning(&runs_out(29)).is_some_and(|said| said.contains("(node.pem) runs out in 29 days: ")));
+        assert!(warning(&runs_out(0)).is_some_and(|said| said.contains("runs out within a day")));
+        let past = RunsOut { at: UNIX_EPOCH, ..runs_out(0) };
+        assert!(warning(&past).is_some_and(|said| said.contains("has run out")));
+    }
+}

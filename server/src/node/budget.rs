@@ -1,0 +1,180 @@
+//! The memory budget of one command (`command-memory-bytes`), charged while its reply is built.
+//!
+//! A replica charges what each request reads as it loads it ([`replica::Settings::request_bytes`]). A command may send
+//! many requests, to several workers and nodes: [`Budget`] adds their answers up as they arrive, refuses the requests
+//! that have not started once it is spent, and checks the finished reply, which may repeat a value many times.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicBool, AtomicUsize};
+
+use replica::{Answer, Failure, Operation, Request};
+use tokio::sync::oneshot;
+
+use crate::command::procedures::only_adds;
+use crate::node::Node;
+use crate::request::session_clock::{AT_ONCE, Seen};
+use crate::resp::Reply;
+use crate::runtime::worker::{ToWorker, worker_of};
+
+/// How many writes with replies of any size one command has in flight. Their replies are never dropped, so this bounds
+/// how far they exceed the budget.
+const CALLS_AT_ONCE: usize = 8;
+
+/// What one command has left of its memory budget.
+#[derive(Debug)]
+pub struct Budget {
+    limit: usize,
+    spent: AtomicUsize,
+    /// The part of `spent` that is pages of keys. Commands filter these, and drop them before their next round.
+    pages: AtomicUsize,
+    has_written: AtomicBool,
+}
+
+impl Budget {
+    pub(crate) fn of(node: &Node) -> Self {
+        Self::new(limit(node))
+    }
+
+    fn new(limit: usize) -> Self {
+        Self { limit, spent: AtomicUsize::new(0), pages: AtomicUsize::new(0), has_written: AtomicBool::new(false) }
+    }
+
+    /// The budget for the command's next round of requests.
+    pub(crate) fn next_round(&self) -> Self {
+        let spent = AtomicUsize::new(self.spent.load(Relaxed) - self.pages.load(Relaxed));
+        Self { spent, has_written: AtomicBool::new(self.has_written.load(Relaxed)), ..Self::new(self.limit) }
+    }
+
+    fn is_spent(&self) -> bool {
+        self.spent.load(Relaxed) > self.limit
+    }
+
+    /// The answer for a request that must not start because the budget is spent.
+    pub(crate) fn refusal(&self) -> Option<Answer> {
+        self.is_spent().then_some(Answer::Failed(Failure::TooMuch { limit_bytes: self.limit as u64 }))
+    }
+
+    /// Charges bytes that a command is about to allocate.
+    pub(crate) fn charge(&self, bytes: usize) -> Result<(), Reply> {
+        self.spent.fetch_add(bytes, Relaxed);
+        if self.is_spent() { Err(Reply::error(too_much(self.limit as u64))) } else { Ok(()) }
+    }
+
+    /// Charges an answer. That of a read is dropped and replaced by a failure if it does not fit.
+    pub(crate) fn admit(&self, answer: Answer) -> Answer {
+        let bytes = answer.size_bytes();
+        self.spent.fetch_add(bytes, Relaxed);
+        match answer {
+            // It was executed, and its reply may hold popped elements.
+            Answer::Written(_) => {
+                self.has_written.store(true, Relaxed);
+                answer
+            }
+            Answer::Page(..) => {
+                self.pages.fetch_add(bytes, Relaxed);
+                self.refusal().unwrap_or(answer)
+            }
+            Answer::Failed(_) => answer,
+            _ => self.refusal().unwrap_or(answer),
+        }
+    }
+
+    /// The finished reply, or an error if it is over the limit. That of a write was checked before the write committed.
+    pub(crate) fn finish(&self, reply: Reply) -> Reply {
+        match self.has_written.load(Relaxed) || reply.size_bytes() <= self.limit {
+            true => reply,
+            false => Reply::error(too_much(self.limit as u64)),
+        }
+    }
+
+    /// Collects the parts of a reply, charging each.
+    pub(crate) fn collect<T>(
+        &self,
+        parts: impl Iterator<Item = T>,
+        size_bytes: impl Fn(&T) -> usize,
+    ) -> Result<Vec<T>, Reply> {
+        parts.map(|part| self.charge(size_bytes(&part)).map(|()| part)).collect()
+    }
+
+    /// Sends one round of a command's requests from outside a worker's turn, [some at a time](window). Gives the
+    /// answers, and the budget for the next round.
+    pub(crate) async fn ask_all(self, seen: Option<&Seen>, node: &Node, requests: Vec<Request>) -> (Vec<Answer>, Self) {
+        let budget = Arc::new(self);
+        let ask = |mut request: Request| {
+            seen.into_iter().for_each(|seen| seen.demand(&mut request));
+            let ((waits, answer), partition) = (oneshot::channel(), request.partition);
+            let message = ToWorker::AskWithin { request, waits, budget: Arc::clone(&budget) };
+            node.tell(worker_of(partition, node.workers()), message);
+            (partition, answer)
+        };
+        let window = window(&requests);
+        let (mut answers, mut requests) = (Vec::with_capacity(requests.len()), requests.into_iter());
+        while requests.len() > 0 {
+            let asked: Vec<_> = requests.by_ref().take(window).map(ask).collect();
+            for (partition, answer) in asked {
+                // A worker ends only with the process.
+                let answer = answer.await.unwrap_or(Answer::Failed(Failure::NotAnOwner));
+                seen.into_iter().for_each(|seen| seen.learn(partition, &answer));
+                answers.push(answer);
+            }
+        }
+        (answers, budget.next_round())
+    }
+}
+
+/// How many of these requests are sent before their answers are awaited.
+pub(crate) fn window(requests: &[Request]) -> usize {
+    let may_say_much = |request: &Request| matches!(&request.operation, Operation::Write(write) if !only_adds(write));
+    if requests.len() > CALLS_AT_ONCE && requests.iter().any(may_say_much) { CALLS_AT_ONCE } else { AT_ONCE }
+}
+
+/// The value of `command-memory-bytes`.
+pub(crate) fn limit(node: &Node) -> usize {
+    usize::try_from(node.config.command_bytes.get()).unwrap_or(usize::MAX)
+}
+
+/// The error for a command that is over its budget.
+pub(crate) fn too_much(limit_bytes: u64) -> String {
+    format!(
+        "ERR this comes to more than {limit_bytes} bytes: ask for less at once (CONFIG SET command-memory-bytes raises a command's limit); nothing was changed"
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use replica::{CellKind, Found, Receipt, Written};
+
+    use super::*;
+
+    fn found(bytes: usize) -> Answer {
+        Answer::Found(Found { said: vec![0; bytes].into(), ..Found::default() })
+    }
+
+    fn written(bytes: usize) -> Answer {
+        Answer::Written(Written { said: vec![0; bytes].into(), ..Written::default() })
+    }
+
+    #[test]
+    fn answers_add_up_over_rounds_but_pages_of_keys_do_not() {
+        let page = || Answer::Page(vec![(vec![0; 50].into(), CellKind::Value)], None, Receipt::default());
+        let mut budget = Budget::new(100);
+        for _ in 0..3 {
+            assert_eq!(budget.admit(page()), page());
+            budget = budget.next_round();
+        }
+        assert_eq!(budget.admit(found(60)), found(60));
+        let budget = budget.next_round();
+        assert_eq!(budget.refusal(), None);
+        assert_eq!(budget.admit(found(60)), Answer::Failed(Failure::TooMuch { limit_bytes: 100 }));
+        assert!(budget.refusal().is_some());
+    }
+
+    #[test]
+    fn the_reply_of_a_write_is_never_dropped() {
+        let budget = Budget::new(100);
+        assert_eq!(budget.admit(written(150)), written(150));
+        assert_eq!(budget.finish(Reply::bulk(vec![0; 150])), Reply::bulk(vec![0; 150]));
+        assert_eq!(budget.admit(written(1)), written(1));
+    }
+}

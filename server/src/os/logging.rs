@@ -1,0 +1,158 @@
+//! What the process says of itself on standard error: one line per event, for people or for machines.
+
+use std::io::{IsTerminal as _, Write, stderr};
+
+use clap::ValueEnum;
+use tracing::{Level, Metadata};
+use tracing_subscriber::EnvFilter;
+use tracing_subscriber::filter::{LevelFilter, ParseError};
+use tracing_subscriber::fmt::MakeWriter;
+
+/// What the storage says below a warning is of use to those who work on it.
+const QUIET: &str = "fjall=warn,lsm_tree=warn";
+
+/// How an event is written.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
+pub enum LogFormat {
+    /// Time, level, a sentence, and its fields as `name=value`.
+    #[default]
+    Text,
+    /// An object per line: `timestamp`, `level`, `message`, and each field by its name.
+    Json,
+}
+
+fn filter(level: &str) -> Result<EnvFilter, ParseError> {
+    // What is said later in a filter counts: who asks for more of the storage gets it.
+    EnvFilter::try_new(format!("{QUIET},{level}"))
+}
+
+/// Takes a level, or a filter.
+pub(crate) fn check_level(level: &str) -> Result<String, String> {
+    // Any other word would be taken for the name of a module, and nothing else be logged.
+    let says_level = |part: &str| part.contains('=') || (!part.is_empty() && part.parse::<LevelFilter>().is_ok());
+    match filter(level) {
+        Ok(_) if level.split(',').all(says_level) => Ok(level.to_owned()),
+        _ => Err("it takes error, warn, info, debug, trace, or a filter such as info,server=debug".to_owned()),
+    }
+}
+
+/// What stands before an error in systemd's journal.
+const ERROR: &str = "<3>";
+
+/// Does systemd's journal read what is written to standard error?
+fn is_journal() -> bool {
+    rustix::fs::fstat(stderr()).is_ok_and(|stat| {
+        std::env::var("JOURNAL_STREAM").is_ok_and(|stream| stream == format!("{}:{}", stat.st_dev, stat.st_ino))
+    })
+}
+
+/// Says why the process ends.
+pub fn say_last(why: &str) {
+    let line = Line { priority: if is_journal() { ERROR } else { "" }, has_colours: false };
+    line.print(&format!("dotted: {why}"));
+}
+
+/// Escapes the characters that end a line or control a terminal, so that a name, key or path cannot forge a line. The
+/// escapes are those of JSON.
+pub(crate) fn one_line(text: &str) -> String {
+    escaped(text, false)
+}
+
+fn escaped(text: &str, keeps_colours: bool) -> String {
+    let mut line = String::with_capacity(text.len());
+    for character in text.chars() {
+        match character {
+            '\x1b' if keeps_colours => line.push(character),
+            '\n' => line.push_str("\\n"),
+            _ if is_control(character) => line += &format!("\\u{:04x}", u32::from(character)),
+            _ => line.push(character),
+        }
+    }
+    line
+}
+
+/// Is it a control character, or a line or paragraph separator?
+pub(crate) fn is_control(character: char) -> bool {
+    character.is_control() || matches!(character, '\u{2028}' | '\u{2029}')
+}
+
+/// Writes one event to standard error, as one line.
+struct Line {
+    /// The prefix by which systemd's journal knows the level (`sd-daemon(3)`); without it `journalctl -p err` finds
+    /// nothing.
+    priority: &'static str,
+    has_colours: bool,
+}
+
+impl Line {
+    fn print(&self, text: &str) {
+        let line = format!("{}{}\n", self.priority, escaped(text, self.has_colours));
+        // The terminal may have been closed. The node goes on without a log.
+        let _ = stderr().write_all(line.as_bytes());
+    }
+}
+
+impl Write for Line {
+    /// The subscriber passes each event whole, with its line end.
+    fn write(&mut self, event: &[u8]) -> std::io::Result<usize> {
+        self.print(&String::from_utf8_lossy(event.strip_suffix(b"\n").unwrap_or(event)));
+        Ok(event.len())
+    }
+
+    fn flush(&mut self) -> std::io::Result<()> {
+        Ok(())
+    }
+}
+
+/// Standard error, and who reads it.
+struct Output {
+    is_journal: bool,
+    has_colours: bool,
+}
+
+impl MakeWriter<'_> for Output {
+    type Writer = Line;
+
+    fn make_writer(&self) -> Line {
+        Line { priority: "", has_colours: self.has_colours }
+    }
+
+    fn make_writer_for(&self, event: &Metadata<'_>) -> Line {
+        let priority = match *event.level() {
+            _ if !self.is_journal => "",
+            Level::ERROR => ERROR,
+            Level::WARN => "<4>",
+            Level::INFO => "<6>",
+            Level::DEBUG | Level::TRACE => "<7>",
+        };
+        Line { priority, ..self.make_writer() }
+    }
+}
+
+/// Logs from now on.
+pub fn start(level: Option<&str>, format: LogFormat) {
+    let from_environment =
+        || std::env::var(EnvFilter::DEFAULT_ENV).ok().and_then(|level| filter(&check_level(&level).ok()?).ok());
+    let filter = level.and_then(|level| filter(level).ok()).or_else(from_environment);
+    let filter = filter.unwrap_or_else(|| EnvFilter::new(format!("{QUIET},info")));
+    let has_colours = format == LogFormat::Text && stderr().is_terminal();
+    let logs = tracing_subscriber::fmt()
+        .with_env_filter(filter)
+        .with_writer(Output { is_journal: is_journal(), has_colours })
+        .with_target(false);
+    match format {
+        LogFormat::Text => logs.with_ansi(has_colours).init(),
+        LogFormat::Json => logs.json().flatten_event(true).with_current_span(false).with_span_list(false).init(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    /// The story: with Redis' word `warning` a node logged nothing at all.
+    #[test]
+    fn a_word_that_is_no_level_is_refused() {
+        let are_taken = ["warn", "info,server=debug", "warning", "info,verbose", ""]
+            .map(|it| crate::os::logging::check_level(it).is_ok());
+        assert_eq!(are_taken, [true, true, false, false, false]);
+    }
+}

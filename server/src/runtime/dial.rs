@@ -1,0 +1,301 @@
+//! Dialling: a node keeps a connection for each lane to every other node.
+
+use std::io::ErrorKind;
+use std::net::SocketAddr;
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, PoisonError};
+use std::time::Duration;
+
+use replica::{Capabilities, Event, NodeId};
+use tokio::io::AsyncWriteExt as _;
+use tokio::net::{TcpStream, lookup_host};
+use tokio::sync::mpsc::UnboundedReceiver;
+use tokio::time::{Instant, sleep, timeout};
+
+use crate::error::Error;
+use crate::keyspace::slots;
+use crate::net::address::Place;
+use crate::net::tls::Duplex;
+use crate::node::Node;
+use crate::peer::frame::{encode, invalid, read_greeting};
+use crate::peer::handshake::{FORM, Hello, MAGIC, Reply, Versions, Welcome, differences};
+use crate::peer::lane::{Lane, LaneQueue, lane};
+use crate::peer::sequence::Sequence;
+use crate::peer::{GREETING_TIME, Link, REDIAL_TIME, REFUSED_TIME, SAY_AGAIN_TIME, tune};
+use crate::runtime::listen::cannot_reach;
+
+/// How the process ends when the others have said that it may not go on: EX_CONFIG of sysexits.h. A restart does not help.
+const EXIT_REFUSED: i32 = 78;
+/// How often a node that has moved looks who is where it was.
+const LOOK_TIME: Duration = Duration::from_secs(1);
+/// When a node is dialled again that has closed its connection: what it has said last has been read by then.
+const FIRST_REDIAL_TIME: Duration = Duration::from_millis(20);
+/// How long `--join` tries.
+const JOIN_TIME: Duration = Duration::from_secs(10);
+
+/// Starts a link for every node and address that is wanted.
+pub(crate) async fn keep_links(mut wanted: UnboundedReceiver<(NodeId, SocketAddr)>, node: Arc<Node>, own: SocketAddr) {
+    while let Some((to, address)) = wanted.recv().await {
+        node.peers.afterwards.begin();
+        let mut links = node.peers.links.write().unwrap_or_else(PoisonError::into_inner);
+        // An entry with this node's own address is of one that was here before it.
+        if to == node.id || address == own || links.get(&to).is_some_and(|link| link.address == address) {
+            continue;
+        }
+        // A link to an older address ends, its queues being dropped here.
+        let [(requests, requests_queue), (bulk, bulk_queue)] = Lane::ALL.map(lane);
+        links.insert(to, Link { address, requests, bulk });
+        drop(links);
+        for queue in [requests_queue, bulk_queue] {
+            tokio::task::spawn_local(keep_lane(to, address, queue, Arc::clone(&node), own));
+        }
+    }
+}
+
+async fn keep_lane(to: NodeId, address: SocketAddr, mut queue: LaneQueue, node: Arc<Node>, own: SocketAddr) {
+    let (mut refused_since, mut said_at) = (None, None::<Instant>);
+    let speaks_for_link = queue.lane == Lane::Requests;
+    // Since when the other end has closed the connection, unless something else was heard of it since.
+    let mut closed_at = None::<Instant>;
+    loop {
+        let dialled = dial(address, &node, own, queue.lane).await;
+        match &dialled {
+            Err(Error::Join(_, why)) if why.kind() == ErrorKind::ConnectionRefused => {
+                if closed_at.take().is_some() {
+                    node.tell_all(&Event::Ended(to));
+                }
+            }
+            // A process that ends may still be listening.
+            Err(Error::Join(_, why)) if is_closed(why) => {}
+            _ => closed_at = None,
+        }
+        match dialled {
+            Ok((stream, Met { node: other, capabilities, sequence, .. })) if other == to => {
+                refused_since = None;
+                note_objection(&node, to, false);
+                queue.set_up(Some(capabilities));
+                if speaks_for_link {
+                    node.with_cluster(|cluster, now, out| cluster.linked(to, now, out));
+                }
+                let linked_at = Instant::now();
+                let ended = queue.pump(stream, sequence, &node.peers.counters).await;
+                queue.set_up(None);
+                if speaks_for_link {
+                    node.with_cluster(|cluster, now, out| cluster.lost(to, now, out));
+                }
+                let Err(why) = ended else { return };
+                let has_stood = linked_at.elapsed() > REDIAL_TIME;
+                closed_at = (speaks_for_link && has_stood && is_closed(&why)).then(Instant::now);
+                node.peers.note_end("connection to", Some(&node.view().name(to)), &why);
+                let said = format!("the link to {} at {address} is gone: {why}", node.view().name(to));
+                if speaks_for_link && node.peers.complaints.is_news(&said) {
+                    tracing::info!("{said}");
+                }
+            }
+            Ok((_, Met { node: other, is_member, .. })) => {
+                if speaks_for_link && said_at.is_none_or(|at| at.elapsed() > SAY_AGAIN_TIME) {
+                    said_at = Some(Instant::now());
+                    tracing::warn!("node {other} answers at {address}, where {to} was");
+                }
+                // Addresses may have been given out anew: it is met here, whatever the list says.
+                if is_member {
+                    node.peers.connect(other, address, node.now_ms());
+                }
+            }
+            Err(Error::IdInUse(_, why)) if speaks_for_link => {
+                let since = *refused_since.get_or_insert_with(Instant::now);
+                note_objection(&node, to, true);
+                if since.elapsed() > REFUSED_TIME {
+                    tracing::error!("refused by the node at {address}: {why}");
+                    std::process::exit(EXIT_REFUSED);
+                }
+            }
+            // Whoever is there now may be gone again, or be set right.
+            Err(Error::Refused(_, why))
+                if speaks_for_link && said_at.is_none_or(|at| at.elapsed() > SAY_AGAIN_TIME) =>
+            {
+                said_at = Some(Instant::now());
+                tracing::error!("the node at {address} refuses to talk to this one, and is dialled on: {why}");
+            }
+            Err(why) => {
+                if speaks_for_link {
+                    note_objection(&node, to, false);
+                }
+                tracing::debug!("{why}");
+            }
+        }
+        if queue.is_closed() || has_gone(to, &node) {
+            note_objection(&node, to, false);
+        }
+        if queue.is_closed() {
+            return;
+        }
+        // Another one is at its address now, or it has been removed: nobody is dialled in vain for ever.
+        if has_gone(to, &node) {
+            node.peers.links.write().unwrap_or_else(PoisonError::into_inner).remove(&to);
+            return;
+        }
+        // Writes may wait to hear whether it has ended.
+        sleep(closed_at.map_or(REDIAL_TIME, |at| at.elapsed().clamp(FIRST_REDIAL_TIME, REDIAL_TIME))).await;
+    }
+}
+
+/// Has the other end closed the connection?
+fn is_closed(why: &std::io::Error) -> bool {
+    matches!(why.kind(), ErrorKind::ConnectionReset | ErrorKind::BrokenPipe | ErrorKind::UnexpectedEof)
+}
+
+/// Another node says whether this one may go on. What it said to clients meanwhile nobody else would know.
+fn note_objection(node: &Node, by: NodeId, objects: bool) {
+    node.peers.note_objection(by, objects);
+    node.pause.stop(node.peers.is_objected_to());
+}
+
+/// Has the node been here, and does not count any more?
+fn has_gone(node: NodeId, seen_by: &Node) -> bool {
+    let members = &seen_by.view().members;
+    members.nodes.contains_key(&node) && members.current().all(|(current, _)| *current != node)
+}
+
+/// Who was dialled.
+struct Met {
+    node: NodeId,
+    /// Has it begun or joined a cluster? One that has not may be about to join another.
+    is_member: bool,
+    capabilities: Capabilities,
+    sequence: Sequence,
+    /// Where it tells others to reach it; nothing of an earlier release.
+    peer_address: Option<SocketAddr>,
+}
+
+async fn dial(address: SocketAddr, node: &Node, own: SocketAddr, lane: Lane) -> Result<(Box<dyn Duplex>, Met), Error> {
+    let cluster = node.view().members.cluster;
+    let greet = async {
+        let stream = TcpStream::connect(address).await?;
+        tune(&stream)?;
+        let tls = node.certificates.for_nodes();
+        let mut stream: Box<dyn Duplex> = match &tls {
+            Some(tls) => tls.connect(stream).await?,
+            None => Box::new(stream),
+        };
+        let hello = Hello {
+            versions: Versions::OURS,
+            capabilities: node.slots.greeting(),
+            cluster,
+            node: node.id,
+            incarnation: node.incarnation(),
+            peer_address: own,
+            lane,
+        };
+        let mut out = [MAGIC.as_slice(), &[FORM]].concat();
+        out.extend(encode(&hello));
+        stream.write_all(&out).await?;
+        stream.flush().await?;
+        let greeted = read_greeting(&mut stream).await;
+        let (reply, more) = greeted.map_err(|why| not_greeted(why, tls.is_some()))?;
+        Ok::<_, std::io::Error>((stream, reply, more))
+    };
+    let greeted = timeout(GREETING_TIME, greet).await.unwrap_or_else(|_| Err(ErrorKind::TimedOut.into()));
+    match greeted.map_err(|why| Error::Join(address, why))? {
+        (_, Reply::Refused(why), _) => Err(Error::Refused(address, why)),
+        (_, Reply::InUse(_), _) if node.peers.met_itself.swap(false, Ordering::Relaxed) => {
+            Err(Error::JoinsItself(address.to_string()))
+        }
+        (_, Reply::InUse(why), _) => Err(Error::IdInUse(address, why)),
+        (stream, Reply::Welcome(Welcome { versions, capabilities, cluster: theirs, node: other }), more) => {
+            match differences(versions, theirs, cluster) {
+                Some(why) => Err(Error::Join(address, invalid(format!("the node there cannot be talked to: {why}")))),
+                None => {
+                    // Who numbers no frames has sent none.
+                    let (salt, rest) = postcard::take_from_bytes(&more).unwrap_or_default();
+                    let sequence = Sequence::new(salt, capabilities);
+                    let peer_address = postcard::from_bytes(rest).unwrap_or_default();
+                    let is_member = theirs.0.is_some();
+                    Ok((stream, Met { node: other, is_member, capabilities, sequence, peer_address }))
+                }
+            }
+        }
+    }
+}
+
+/// Who speaks TLS ends a connection without a word if the other does not.
+fn not_greeted(why: std::io::Error, by_tls: bool) -> std::io::Error {
+    match why.kind() {
+        ErrorKind::ConnectionReset | ErrorKind::UnexpectedEof if !by_tls => std::io::Error::new(
+            why.kind(),
+            "it ended the connection without a word, as one does that speaks TLS: give this node --peer-tls-cert, --peer-tls-key and --peer-tls-ca as well",
+        ),
+        _ => why,
+    }
+}
+
+/// Finds out who is at the place given with `--join`, and by which of its addresses he answers.
+pub(crate) async fn find(place: &Place, node: &Node, own: SocketAddr) -> Result<(NodeId, SocketAddr), Error> {
+    let deadline = Instant::now() + JOIN_TIME;
+    let mut refused_since = None;
+    loop {
+        // A name may be another address by the next time.
+        match find_once(place, node, own).await {
+            found @ (Ok(_) | Err(Error::OtherSlots { .. } | Error::OwnKeys(_))) => return found,
+            Err(error @ (Error::Refused(..) | Error::IdInUse(..))) => {
+                if refused_since.is_none() {
+                    // One that has been a member goes on with those it knows, and asks no more.
+                    tracing::warn!("{error}");
+                }
+                let since = *refused_since.get_or_insert_with(Instant::now);
+                if since.elapsed() > REFUSED_TIME {
+                    return Err(error);
+                }
+                sleep(REDIAL_TIME).await;
+            }
+            Err(error) if Instant::now() > deadline => return Err(error),
+            Err(_) => sleep(REDIAL_TIME).await,
+        }
+    }
+}
+
+/// Who does not reach a member where that one says that it listens would join its cluster and hear nothing of it.
+async fn look_whether_it_is_reached(other: &Met, dialled: SocketAddr) -> Result<(), Error> {
+    let Some(place) = other.peer_address.filter(|place| *place != dialled) else { return Ok(()) };
+    let why = cannot_reach(place).await;
+    why.map_or(Ok(()), |why| Err(Error::OutOfReach { dialled, place, why }))
+}
+
+/// Looks again and again who is at the old address of a node that has moved, until all are heard: of two that have
+/// exchanged their addresses neither would dial, each knowing the other at its own.
+pub(crate) async fn look_for_successor(before: SocketAddr, node: Arc<Node>, own: SocketAddr) {
+    let is_anybody_missing = || {
+        let view = node.view();
+        view.members.current().any(|(other, _)| !view.alive.contains(other))
+    };
+    while is_anybody_missing() {
+        match dial(before, &node, own, Lane::Bulk).await {
+            Ok((_, met)) if met.is_member => node.peers.connect(met.node, before, node.now_ms()),
+            Err(Error::JoinsItself(_) | Error::IdInUse(..)) => return,
+            _ => {}
+        }
+        sleep(LOOK_TIME).await;
+    }
+}
+
+async fn find_once(place: &Place, node: &Node, own: SocketAddr) -> Result<(NodeId, SocketAddr), Error> {
+    let unresolved = |why| Error::Unresolved(place.to_string(), why);
+    let addresses = lookup_host((place.host(), place.port().unwrap_or(0))).await.map_err(unresolved)?;
+    let mut last = Error::JoinsItself(place.to_string());
+    // Names of several nodes may be this one's as well.
+    for address in addresses.filter(|address| *address != own) {
+        match dial(address, node, own, Lane::Bulk).await {
+            Ok((_, other)) if !other.is_member => last = Error::JoinsOthers(address),
+            Ok((_, other)) => {
+                let (are_one, would_be_one) = (node.brings_in_one_slot, slots::are_one_at(other.capabilities));
+                return match are_one {
+                    Some(are_one) if are_one != would_be_one => Err(Error::OtherSlots { address, are_one }),
+                    Some(_) if !node.options.bring_keys => Err(Error::OwnKeys(address)),
+                    _ => look_whether_it_is_reached(&other, address).await.map(|()| (other.node, address)),
+                };
+            }
+            Err(why) => last = why,
+        }
+    }
+    Err(last)
+}

@@ -1,0 +1,6 @@
+//! The life cycle of a node: start-up, recovery, background tasks and shutdown.
+
+mod embed;
+pub(crate) mod network;
+pub mod recovery;
+mod start;

@@ -1,0 +1,290 @@
+//! A node for applications of one's own: what they ask of the replicas, from any thread.
+
+use std::sync::Arc;
+
+use futures_util::StreamExt as _;
+use futures_util::stream::FuturesUnordered;
+use replica::{
+    Answer, Application, ByteString, Failure, Mapped, Operation, PartitionId, Quorum, Read, Request, Service, Step,
+    Sweep, Write,
+};
+use tokio::sync::oneshot;
+
+use crate::command::map_reduce::{Job, What};
+use crate::command::procedures::{self, Call, Commands};
+use crate::keyspace::slots::ONLY_SLOT;
+use crate::node::Node;
+use crate::resp::Reply;
+use crate::runtime::worker::{self, ToWorker};
+
+impl Node {
+    /// Asks the replicas, as a client's command does; from any thread and runtime.
+    pub fn ask(&self, request: Request) -> impl Future<Output = Answer> + Send + use<> {
+        let (waits, answer) = oneshot::channel();
+        let worker = worker::worker_of(request.partition, self.workers());
+        self.tell(worker, ToWorker::AskFromOutside { request, waits });
+        // A worker ends only with the process.
+        async move { answer.await.unwrap_or(Answer::Failed(Failure::NotAnOwner)) }
+    }
+
+    /// Carries out a command of one's own application on this node's cluster.
+    ///
+    /// ```
+    /// use clap::Parser as _;
+    /// use replica::{Answer, Application, Ask, CellId, Next, Operation, Quorum, Write};
+    ///
+    /// /// Counts visits.
+    /// struct Visits;
+    ///
+    /// impl Application for Visits {
+    ///     type Command = String;
+    ///     type Reply = Option<i64>;
+    ///
+    ///     fn begin(&self, page: &String) -> Vec<Ask> {
+    ///         vec![Ask::key(page.as_bytes(), Operation::Write(Write::Increment(CellId::value(), 1)))]
+    ///     }
+    ///
+    ///     fn proceed(&self, _: &String, answers: Vec<Answer>) -> Next<Option<i64>> {
+    ///         let written = answers.into_iter().find_map(|answer| match answer {
+    ///             Answer::Written(written) => written.number,
+    ///             _ => None,
+    ///         });
+    ///         Next::Reply(written)
+    ///     }
+    /// }
+    ///
+    /// #[derive(clap::Parser)]
+    /// struct Flags {
+    ///     #[command(flatten)]
+    ///     serve: server::config::ServeOptions,
+    /// }
+    ///
+    /// let flags = Flags::parse_from(["visits", "--in-memory", "--listen", "127.0.0.1:0"]);
+    /// let running = server::node::Node::start(flags.serve)?;
+    /// let runtime = tokio::runtime::Builder::new_current_thread().build()?;
+    /// let visit = || runtime.block_on(running.node.run(&Visits, "index".to_owned(), Quorum::default()));
+    /// assert_eq!((visit(), visit()), (Some(1), Some(2)));
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
+    pub async fn run<A: Application>(&self, application: &A, command: A::Command, quorum: Quorum) -> A::Reply {
+        let partition_of: fn(&[u8]) -> PartitionId = match self.slots.are_one() {
+            true => |_| PartitionId::of_slot(ONLY_SLOT),
+            false => |key| PartitionId::of_slot(redis_protocol::redis_keyslot(key)),
+        };
+        let mut service = Service::new(application, partition_of);
+        let mut step = service.command(0, command, quorum);
+        loop {
+            let requests = match step {
+                Step::Done(_, reply) => return reply,
+                Step::Ask(requests) => requests,
+                Step::Wait => unreachable!("every request of the last step was answered"),
+            };
+            // All of them are on their way before the first is waited for.
+            let waiting: Vec<_> = requests.into_iter().map(|(id, request)| (id, self.ask_own(request))).collect();
+            step = Step::Wait;
+            for (id, answer) in waiting {
+                step = service.answered(id, answer.await);
+            }
+        }
+    }
+
+    /// Has the application's own procedure carried out where a key is coordinated: see
+    /// [`Procedures::call`](replica::Procedures::call). (In [`Node::run`] that is what `Write::Call` means, and `Read::Call`
+    /// what [`Node::look`] does.)
+    ///
+    /// ```
+    /// use std::sync::Arc;
+    ///
+    /// use clap::Parser as _;
+    /// use replica::{Answer, Application, Ask, Failure, Keys, Next, Operation, Procedures, Quorum, Read, Write};
+    /// use server::node::Node;
+    ///
+    /// /// Seats, each of whoever comes first.
+    /// #[derive(Debug)]
+    /// struct Seats;
+    ///
+    /// impl Procedures for Seats {
+    ///     fn call(&self, who: &[u8], keys: &mut Keys<'_, '_>) -> Result<Vec<u8>, Failure> {
+    ///         if keys.digest(b"12A")? != 0 {
+    ///             return Ok(b"taken".to_vec());
+    ///         }
+    ///         keys.write(b"12A", &Write::Set(who.to_vec()))?;
+    ///         Ok(b"yours".to_vec())
+    ///     }
+    ///
+    ///     fn look(&self, _: &[u8], keys: &mut Keys<'_, '_>) -> Result<Vec<u8>, Failure> {
+    ///         Ok(if keys.digest(b"12A")? == 0 { b"free".to_vec() } else { b"taken".to_vec() })
+    ///     }
+    /// }
+    ///
+    /// /// Says whether a seat is taken.
+    /// struct Plan;
+    ///
+    /// impl Application for Plan {
+    ///     type Command = &'static [u8];
+    ///     type Reply = Vec<u8>;
+    ///
+    ///     fn begin(&self, seat: &&'static [u8]) -> Vec<Ask> {
+    ///         vec![Ask::key(*seat, Operation::Read(Read::Call(Vec::new().into())))]
+    ///     }
+    ///
+    ///     fn proceed(&self, _: &&'static [u8], answers: Vec<Answer>) -> Next<Vec<u8>> {
+    ///         match answers.into_iter().next() {
+    ///             Some(Answer::Found(found)) => Next::Reply(found.said.0),
+    ///             other => panic!("{other:?}"),
+    ///         }
+    ///     }
+    /// }
+    ///
+    /// #[derive(clap::Parser)]
+    /// struct Flags {
+    ///     #[command(flatten)]
+    ///     serve: server::config::ServeOptions,
+    /// }
+    ///
+    /// let flags = Flags::parse_from(["seats", "--in-memory", "--listen", "127.0.0.1:0"]);
+    /// let node = Node::start_with(flags.serve, Arc::new(Seats))?.node;
+    /// let runtime = tokio::runtime::Builder::new_current_thread().build()?;
+    /// runtime.block_on(async {
+    ///     assert_eq!(node.look(b"12A", Vec::new()).await?, b"free");
+    ///     assert_eq!(node.call(b"12A", b"ann".to_vec()).await?, b"yours");
+    ///     assert_eq!(node.call(b"12A", b"bob".to_vec()).await?, b"taken");
+    ///     assert_eq!(node.run(&Plan, b"12A", Quorum::default()).await, b"taken");
+    ///     Ok::<_, Failure>(())
+    /// }).unwrap();
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
+    ///
+    /// # Errors
+    /// The [`Failure`].
+    pub async fn call(&self, key: &[u8], call: impl Into<ByteString>) -> Result<Vec<u8>, Failure> {
+        self.say(key, Operation::Write(Write::Call(call.into()))).await
+    }
+
+    /// Has it look at keys there, and say something of them: see [`Procedures::look`](replica::Procedures::look).
+    ///
+    /// # Errors
+    /// The [`Failure`].
+    pub async fn look(&self, key: &[u8], call: impl Into<ByteString>) -> Result<Vec<u8>, Failure> {
+        self.say(key, Operation::Read(Read::Call(call.into()))).await
+    }
+
+    async fn say(&self, key: &[u8], operation: Operation) -> Result<Vec<u8>, Failure> {
+        match self.ask_own(Request::new(self.slots.partition_of(key), key, operation)).await {
+            Answer::Written(written) => Ok(written.said.0),
+            Answer::Found(found) => Ok(found.said.0),
+            Answer::Failed(why) => Err(why),
+            _ => Err(Failure::NotUnderstood),
+        }
+    }
+
+    /// Asks the replicas on behalf of the application: its calls are told from those of the node's own commands.
+    fn ask_own(&self, mut request: Request) -> impl Future<Output = Answer> + Send + use<> {
+        let call = match &mut request.operation {
+            Operation::Write(Write::Call(call)) | Operation::Read(Read::Call(call)) => Some(call),
+            _ => None,
+        };
+        let is_call = call.is_some();
+        if let Some(call) = call {
+            *call = Call::Own(std::mem::take(call)).encode();
+        }
+        let answer = self.ask(request);
+        async move {
+            let mut answer = answer.await;
+            let said = match &mut answer {
+                Answer::Written(written) if is_call => &mut written.said,
+                Answer::Found(found) if is_call => &mut found.said,
+                _ => return answer,
+            };
+            match procedures::said(&said.0) {
+                Reply::Bulk(own) => *said = ByteString(own.to_vec()),
+                _ => return Answer::Failed(Failure::NotUnderstood),
+            }
+            answer
+        }
+    }
+
+    /// Sweeps over every key of the cluster with the application's own map and reduce: see
+    /// [`Procedures::map`](replica::Procedures::map). Whoever drops the future asks no further.
+    ///
+    /// ```
+    /// use std::sync::Arc;
+    ///
+    /// use clap::Parser as _;
+    /// use replica::{ByteString, CellId, CellKind, Failure, Keys, Mapped, Procedures, Read, Write};
+    /// use server::node::Node;
+    ///
+    /// /// Words, each a key that holds how often it was said.
+    /// #[derive(Debug)]
+    /// struct Words;
+    ///
+    /// impl Procedures for Words {
+    ///     fn call(&self, word: &[u8], keys: &mut Keys<'_, '_>) -> Result<Vec<u8>, Failure> {
+    ///         keys.write(word, &Write::Increment(CellId::value(), 1))?;
+    ///         Ok(Vec::new())
+    ///     }
+    ///
+    ///     fn map(&self, _: &[u8], word: &[u8], _: CellKind, keys: &mut Keys<'_, '_>) -> Result<Mapped, Failure> {
+    ///         let found = keys.read(word, &Read::Cells(vec![CellId::value()]))?;
+    ///         let said = found.cell(&CellId::value()).map_or(0, |cell| crdt::reading::tallies(&cell.live).value().whole());
+    ///         Ok(vec![(vec![word.len() as u8].into(), said.to_le_bytes().to_vec().into())])
+    ///     }
+    ///
+    ///     fn reduce(&self, _: &[u8], _: &[u8], one: ByteString, other: ByteString) -> Result<ByteString, Failure> {
+    ///         let number = |bytes: &ByteString| bytes.0.first_chunk().map_or(0, |bytes| i64::from_le_bytes(*bytes));
+    ///         Ok((number(&one) + number(&other)).to_le_bytes().to_vec().into())
+    ///     }
+    /// }
+    ///
+    /// #[derive(clap::Parser)]
+    /// struct Flags {
+    ///     #[command(flatten)]
+    ///     serve: server::config::ServeOptions,
+    /// }
+    ///
+    /// let flags = Flags::parse_from(["words", "--in-memory", "--listen", "127.0.0.1:0"]);
+    /// let node = Node::start_with(flags.serve, Arc::new(Words))?.node;
+    /// let runtime = tokio::runtime::Builder::new_current_thread().build()?;
+    /// let by_length = runtime.block_on(async {
+    ///     for word in ["to", "be", "or", "not", "to", "be"] {
+    ///         node.call(word.as_bytes(), word.as_bytes()).await?;
+    ///     }
+    ///     node.sweep("by length", |_| {}).await
+    /// });
+    /// let by_length: Vec<_> = by_length.unwrap().into_iter().map(|(length, said)| (length.0[0], said.0[0])).collect();
+    /// assert_eq!(by_length, [(2, 5), (3, 1)]);
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
+    ///
+    /// # Errors
+    /// The [`Failure`] that ended it.
+    pub async fn sweep(
+        self: &Arc<Self>,
+        job: impl Into<ByteString>,
+        on_progress: impl FnMut(&Sweep),
+    ) -> Result<Mapped, Failure> {
+        let job = Job { pattern: None, what: What::Own(job.into()) };
+        let sweep = self.carry_out(&job, on_progress).await?;
+        Ok(sweep.results().map(|(name, value)| (name.clone(), value.clone())).collect())
+    }
+
+    /// Does a job at every key of the cluster.
+    pub(crate) async fn carry_out(
+        self: &Arc<Self>,
+        job: &Job,
+        mut on_progress: impl FnMut(&Sweep),
+    ) -> Result<Sweep, Failure> {
+        let (mut sweep, commands) = (Sweep::new(job.encode(), PartitionId::all()), Commands::of(self));
+        let mut under_way = FuturesUnordered::new();
+        loop {
+            while let Some((id, request)) = sweep.next_request() {
+                let answer = self.ask(request);
+                under_way.push(async move { (id, answer.await) });
+            }
+            let Some((id, answer)) = under_way.next().await else { break };
+            sweep.answered(id, answer, &commands)?;
+            on_progress(&sweep);
+        }
+        Ok(sweep)
+    }
+}

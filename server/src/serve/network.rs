@@ -1,0 +1,225 @@
+//! What a node's first worker drives beside its core: the links to other nodes, and the doors for clients.
+
+use std::io::Write as _;
+use std::net::{SocketAddr, TcpListener};
+use std::sync::Arc;
+use std::time::Duration;
+
+use replica::{BEAT_MS, NodeId};
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::TcpStream;
+use tokio::sync::Semaphore;
+use tokio::sync::mpsc::UnboundedReceiver;
+use tokio::time::timeout;
+
+use crate::error::Error;
+use crate::net::address::Place;
+use crate::net::tls::certificates::look_after_certificates;
+use crate::node::drain::{Drain, Stage};
+use crate::node::{Node, holdings};
+use crate::os::file_limit;
+use crate::runtime::worker::ToWorker;
+use crate::runtime::{dial, listen};
+
+/// What a client of another machine is told where it may not be.
+const DENIED: &[u8] = b"-DENIED this node asks for no password and so takes connections of its own machine only: \
+    start it with --requirepass, or with --unprotected\r\n";
+/// What a client is told that is one too many.
+const FULL: &[u8] = b"-ERR max number of clients reached\r\n";
+/// How many of those are listened to until they have read it, and for how long: a connection that ends while something it
+/// has sent is unread takes back what it was told.
+const LINGERING: usize = 64;
+const LINGER_TIME: Duration = Duration::from_secs(1);
+/// How often a node that starts looks whether it hears the others.
+const CONTACT_TIME: Duration = Duration::from_millis(5);
+/// For how long a node that has joined waits at most to hear what was decided; and how often it says that it waits.
+const DECISIONS_MS: u64 = 10_000;
+
+/// What the first worker's thread drives beside its core.
+pub(crate) struct Network {
+    pub(crate) clients: TcpListener,
+    /// The listener for clients that come by TLS.
+    pub(crate) secret: Option<TcpListener>,
+    pub(crate) peers: TcpListener,
+    pub(crate) wanted: UnboundedReceiver<(NodeId, SocketAddr)>,
+    pub(crate) peer_address: SocketAddr,
+    /// Where others reached it in its last run, if that was elsewhere.
+    pub(crate) moved_from: Option<SocketAddr>,
+}
+
+pub(crate) async fn start_network(node: &Arc<Node>, network: Network) -> Result<(), Error> {
+    let Network { clients, secret, peers, wanted, peer_address, moved_from } = network;
+    let clients = tokio::net::TcpListener::from_std(clients).map_err(Error::Thread)?;
+    let peers = tokio::net::TcpListener::from_std(peers).map_err(Error::Thread)?;
+    tokio::task::spawn_local(listen::accept(peers, Arc::clone(node)));
+    tokio::task::spawn_local(dial::keep_links(wanted, Arc::clone(node), peer_address));
+    tokio::task::spawn_local(beat(Arc::clone(node)));
+    tokio::task::spawn_local(holdings::announce(Arc::clone(node)));
+    tokio::task::spawn_local(look_after_certificates(Arc::clone(node)));
+    if let Some(place) = &node.options.join {
+        join(place, node, peer_address).await?;
+    }
+    if let Some(before) = moved_from.filter(|before| !before.ip().is_unspecified()) {
+        tokio::task::spawn_local(dial::look_for_successor(before, Arc::clone(node), peer_address));
+    }
+    let node = Arc::clone(node);
+    tokio::task::spawn_local(async move {
+        wait_for_contact(&node).await;
+        wait_for_decisions(&node).await;
+        if let Some(listener) = secret {
+            match tokio::net::TcpListener::from_std(listener) {
+                Ok(listener) => {
+                    let accepts = accept_until_drained(listener, true, Arc::clone(&node));
+                    drop(tokio::task::spawn_local(accepts));
+                }
+                Err(why) => tracing::error!("no client can come by TLS: {why}"),
+            }
+        }
+        accept_until_drained(clients, false, node).await;
+    });
+    Ok(())
+}
+
+/// Finds somebody at the place of `--join`. A node that has been a member needs nobody there: others may be back before
+/// that one, or the place be its own by now.
+async fn join(place: &Place, node: &Node, own: SocketAddr) -> Result<(), Error> {
+    let hears_others = async {
+        while node.is_yet_to_join() || node.view().alive.len() < 2 {
+            tokio::time::sleep(CONTACT_TIME).await;
+        }
+    };
+    tokio::select! {
+        found = dial::find(place, node, own) => match found {
+            Ok((other, address)) => {
+                if let Some(nameplate) = node.nameplate.as_ref().filter(|_| node.joins_afresh) {
+                    let forgotten = nameplate.forget_one_slot();
+                    forgotten.map_err(|why| Error::Directory(node.options.data.clone(), why))?;
+                }
+                node.peers.connect(other, address, node.now_ms());
+            }
+            Err(why) if !matches!(why, Error::IdInUse(..)) && node.view().members.nodes.len() > 1 => {
+                tracing::warn!("{why}: the node starts with those that it knows");
+            }
+            Err(why) => return Err(why),
+        },
+        () = hears_others => {}
+    }
+    Ok(())
+}
+
+/// A node that has just started has heard nobody: what it was asked for would fail though everybody is there. Clients
+/// wait for the others to be heard, if they are, before the first command is taken.
+pub(crate) async fn wait_for_contact(node: &Node) {
+    let is_in_contact = || {
+        let view = node.view();
+        let knows_others = node.options.join.is_none() || view.members.current().count() > 1;
+        knows_others && view.members.current().all(|(other, _)| view.alive.contains(other))
+    };
+    // What one is told that must not go on would be lost.
+    while node.peers.is_objected_to() || (!is_in_contact() && node.now_ms() < replica::SILENCE_MS) {
+        tokio::time::sleep(CONTACT_TIME).await;
+    }
+}
+
+/// A node that has just joined does not know what the cluster has decided, where keys are among it. (In one that was begun
+/// by a release that decided nothing, there is nothing to know.)
+pub(crate) async fn wait_for_decisions(node: &Node) {
+    let (began, mut said_ms) = (node.now_ms(), node.now_ms());
+    while node.options.join.is_some()
+        && !node.slots.are_one()
+        && node.cluster(|cluster| cluster.decisions().is_empty())
+        && (node.view().members.current().count() < 2 || node.now_ms() < began + DECISIONS_MS)
+    {
+        tokio::time::sleep(CONTACT_TIME).await;
+        if node.now_ms() >= said_ms + DECISIONS_MS && node.view().members.current().count() < 2 {
+            said_ms = node.now_ms();
+            tracing::warn!(
+                "clients wait: this node has not heard of the others of the cluster yet that it is to join; it may not reach them where they say that they listen (--peer-advertise)"
+            );
+        }
+    }
+    if node.options.one_slot && !node.slots.are_one() {
+        tracing::warn!(
+            "--one-slot is nothing here: it is decided by the first node of a cluster, before there are keys"
+        );
+    }
+}
+
+async fn beat(node: Arc<Node>) {
+    let mut beats = tokio::time::interval(Duration::from_millis(BEAT_MS));
+    beats.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+    loop {
+        beats.tick().await;
+        node.with_cluster(|cluster, now, out| {
+            // Nobody is told that it is there once the others have been told that it goes.
+            if !node.drain.is_leaving() {
+                cluster.tick(now, out);
+            }
+        });
+    }
+}
+
+/// Takes clients until the node ends; then the port is closed.
+async fn accept_until_drained(listener: tokio::net::TcpListener, by_tls: bool, node: Arc<Node>) {
+    let _door = Drain::door(&node); // longer than the listener
+    tokio::select! {
+        () = accept(listener, by_tls, Arc::clone(&node)) => {}
+        () = node.drain.reached(Stage::Closing) => {}
+    }
+}
+
+/// Says why to whoever may not come in, and lets go of him. Whether it gets there or not, the connection ends.
+async fn turn_away(mut stream: TcpStream, why: &[u8], lingering: Arc<Semaphore>) {
+    let Ok(_one_of_few) = lingering.try_acquire() else {
+        let _ = stream.into_std().and_then(|mut stream| stream.write(why));
+        return;
+    };
+    let said = async {
+        stream.write_all(why).await?;
+        stream.shutdown().await?;
+        while stream.read(&mut [0; 1024]).await? > 0 {}
+        Ok::<_, std::io::Error>(())
+    };
+    let _ = timeout(LINGER_TIME, said).await;
+}
+
+/// Deals connections out to the workers in turn.
+async fn accept(listener: tokio::net::TcpListener, by_tls: bool, node: Arc<Node>) {
+    let (mut next, lingering) = (0, Arc::new(Semaphore::new(LINGERING)));
+    let (files, wanted) = (file_limit::for_clients(), node.config.max_clients.get());
+    if files < wanted && !by_tls {
+        tracing::warn!(
+            "{files} clients are taken, not {wanted} (maxclients): allow more open files (ulimit -n, LimitNOFILE=)"
+        );
+    }
+    loop {
+        match listener.accept().await {
+            Ok((stream, from)) if node.is_closed_to(from.ip()) => {
+                tracing::warn!(
+                    "a client at {from} was refused: no password is asked for, and --unprotected was not given"
+                );
+                drop(tokio::task::spawn_local(turn_away(stream, DENIED, Arc::clone(&lingering))));
+            }
+            Ok((stream, from)) => match node.clients.seat(node.config.max_clients.get().min(files)) {
+                Some(seat) => match stream.into_std() {
+                    // A connection belongs to the runtime of the worker that serves it, not of the one that accepted it.
+                    Ok(stream) => {
+                        let tls = by_tls.then(|| node.certificates.for_clients()).flatten();
+                        node.tell(next, ToWorker::Accept(stream, tls, seat));
+                    }
+                    Err(why) => tracing::warn!("a connection could not be handed over: {why}"),
+                },
+                None => {
+                    tracing::warn!("a client at {from} was refused: as many are connected as may be (maxclients)");
+                    node.stats.refuse_client();
+                    drop(tokio::task::spawn_local(turn_away(stream, FULL, Arc::clone(&lingering))));
+                }
+            },
+            Err(why) => {
+                tracing::warn!("a connection could not be accepted: {why}");
+                tokio::time::sleep(Duration::from_millis(50)).await;
+            }
+        }
+        next = (next + 1) % node.workers();
+    }
+}

@@ -1,0 +1,409 @@
+//! How a node comes by its records when it starts: those on disk if they are whole; else new ones, filled by the other
+//! nodes or with what can be read of the damaged ones.
+//!
+//! What another member says it holds comes from there: a record that is missing under a clock that knows of it would be
+//! taken for removed, there as well. Only partitions that nobody else holds are mended record by record. Either way the
+//! node goes on under a new incarnation, and the damaged records stay, under another name.
+
+use std::collections::BTreeSet;
+use std::ops::ControlFlow;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use clap::ValueEnum;
+use replica::{Actor, Batch, BatchSeq, Core, Decisions, Members, PartitionId, PartitionSet, Presence, Settings};
+
+use crate::config::ServeOptions;
+use crate::error::Error;
+use crate::node::Node;
+use crate::storage::disk::Disk;
+use crate::storage::engine::{self, EVERYTHING, Engine, EngineError, EngineKind, Loss, Mended, Sync, Wanted};
+use crate::storage::identity::{self, DECISIONS, IDENTITY, Identity, MEMBERS};
+use crate::storage::node_file::{Nameplate, Plate};
+
+/// How far behind the nameplate may be: what others hold by then is taken from it, if the records are damaged.
+const PLATE_TIME: Duration = Duration::from_millis(100);
+/// How often a node that is filled again says how far it is.
+const PROGRESS_TIME: Duration = Duration::from_secs(2);
+
+/// How many keys are named that have lost something.
+const NAMED_KEYS: usize = 20;
+
+/// What to do about damaged records.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
+pub enum WhenDamaged {
+    /// Set them aside. What other members hold comes from them; of the rest, whatever can be read is kept, and the loss
+    /// is named.
+    #[default]
+    Recover,
+    /// Set them aside and keep all that can be read of them, whatever others hold: for when the others are gone for
+    /// good.
+    Repair,
+    /// Leave them as they are, and do not start.
+    Refuse,
+}
+
+/// A node's records, ready.
+pub(crate) struct Opened {
+    pub(crate) identity: Identity,
+    pub(crate) members: Option<Members>,
+    pub(crate) decisions: Decisions,
+    pub(crate) records: Arc<dyn Engine>,
+    /// If there is a directory for it.
+    pub(crate) nameplate: Option<Nameplate>,
+    /// Were they damaged, so that others have to fill some?
+    pub(crate) is_refilled: bool,
+}
+
+/// Opens the records of a data directory, and puts this run's incarnation on disk before anything else; or records in
+/// memory, of a node nobody has met yet.
+pub(crate) fn open(options: &ServeOptions) -> Result<Opened, Error> {
+    if options.is_in_memory() {
+        let records = engine::open(EngineKind::Memory, &options.data)?;
+        let (identity, decisions) = (Identity::fresh().next(), Decisions::default());
+        return Ok(Opened { identity, members: None, decisions, records, nameplate: None, is_refilled: false });
+    }
+    let (plate, unreadable) = match Nameplate::read(&options.data) {
+        Ok(plate) => (plate, None),
+        Err(Error::DamagedData { why, .. }) => (None, Some(why)),
+        Err(why) => return Err(why),
+    };
+    // A node that has served had records: new ones must not be taken for them.
+    let has_served = unreadable.is_some() || plate.as_ref().is_some_and(|plate| plate.members.is_some());
+    let gone = || Error::DamagedData { path: options.data.clone(), why: "the records are gone".to_owned() };
+    let opened = if has_served && !engine::is_there(options.engine, &options.data) {
+        Err(gone())
+    } else {
+        engine::open(options.engine, &options.data).and_then(|records| {
+            let own = own_records(records.as_ref()).map_err(|why| Error::of_records(&options.data, why))?;
+            if own.0.is_none() && has_served {
+                return Err(gone());
+            }
+            match first_unreadable(&records).map_err(|why| Error::of_records(&options.data, why))? {
+                Some((_, why)) => Err(Error::DamagedData { path: options.data.clone(), why: why.to_string() }),
+                None => Ok((records, own)),
+            }
+        })
+    };
+    match (opened, plate, unreadable) {
+        (Ok((records, own)), plate, _) => begin(options, records, own, plate.as_ref()),
+        (Err(Error::DamagedData { path, why }), Some(plate), _) if options.when_damaged != WhenDamaged::Refuse => {
+            recover(options, &path, &why, plate)
+        }
+        (Err(Error::DamagedData { path, why }), None, Some(name)) => Err(Error::Records {
+            path,
+            why: format!(
+                "{why}, and nobody knows which names its writes have had ({name}): move the directory away and start the node empty with --join, or restore a backup"
+            ),
+        }),
+        (Err(error), ..) => Err(error),
+    }
+}
+
+type Own = (Option<Identity>, Option<Members>, Decisions);
+
+fn own_records(records: &dyn Engine) -> Result<Own, EngineError> {
+    let kept = records.get(IDENTITY)?.map(|bytes| identity::decode(&bytes)).transpose();
+    let members = identity::kept_members(records.get(MEMBERS)?.as_deref());
+    let decisions = records.get(DECISIONS)?.map(|bytes| identity::decode(&bytes)).transpose();
+    let decisions = decisions.map_err(EngineError::Damaged)?.unwrap_or_default();
+    Ok((kept.map_err(EngineError::Damaged)?, members.map_err(EngineError::Damaged)?, decisions))
+}
+
+/// The first partition that no replica can be made of.
+///
+/// # Errors
+/// If that is the system's fault: too many open files say nothing of the records.
+fn first_unreadable(records: &Arc<dyn Engine>) -> Result<Option<(PartitionId, replica::StoreError)>, EngineError> {
+    let (view, nobody) = (Disk::reading(Arc::clone(records)), Identity::fresh());
+    let nobody = Actor { node: nobody.node, incarnation: nobody.incarnation };
+    let load = |partitions: &[PartitionId]| {
+        Core::new(nobody, Settings::default(), partitions.iter().copied(), &view).map(drop)
+    };
+    let all: Vec<PartitionId> = PartitionId::all().collect();
+    if load(&all).is_ok() {
+        return Ok(None);
+    }
+    match records.scan(EVERYTHING, &mut |_, _| ControlFlow::Continue(())) {
+        Ok(()) | Err(EngineError::Damaged(_)) => {}
+        Err(passing) => return Err(passing),
+    }
+    Ok(all.into_iter().find_map(|partition| Some((partition, load(&[partition]).err()?))))
+}
+
+fn begin(
+    options: &ServeOptions,
+    records: Arc<dyn Engine>,
+    (kept, members, decisions): Own,
+    plate: Option<&Plate>,
+) -> Result<Opened, Error> {
+    let last = match (kept, plate.map(|plate| plate.identity)) {
+        (Some(kept), Some(named)) if kept.node != named.node => {
+            let why = format!("the records are of node {}, the directory is of {}", kept.node, named.node);
+            return Err(Error::DamagedData { path: options.data.clone(), why });
+        }
+        (Some(kept), Some(named)) if kept.incarnation < named.incarnation => named,
+        (kept, named) => kept.or(named).unwrap_or_else(Identity::fresh),
+    };
+    let identity = last.next();
+    // Each is written at other times than the other.
+    let named = plate.and_then(|plate| plate.members.clone());
+    let members = named.into_iter().chain(members).max_by_key(Members::version);
+    let nameplate = Nameplate::write(&options.data, Plate { identity, members: members.clone() })?;
+    let is_refilled = engine::is_refilled(options.engine, &options.data);
+    let encoded = identity::encode(&identity);
+    let mut edits = std::iter::once((IDENTITY, Some(encoded.as_slice())));
+    records.write(&mut edits, Sync::Disk).map_err(|why| Error::of_records(&options.data, why))?;
+    Ok(Opened { identity, members, decisions, records, nameplate: Some(nameplate), is_refilled })
+}
+
+fn recover(options: &ServeOptions, path: &Path, why: &str, plate: Plate) -> Result<Opened, Error> {
+    tracing::warn!("the data in {} is damaged: {why}", path.display());
+    let damaged = plate.identity.incarnation;
+    let identity = plate.identity.next();
+    // Before anything else: whatever comes of this, the next attempt has another name again.
+    Nameplate::write(&options.data, Plate { identity, members: plate.members.clone() })?;
+    let is_set_aside = !engine::is_refilled(options.engine, &options.data);
+    let kept = partitions_to_mend(options.when_damaged, &plate, is_set_aside);
+    let is_any_kept = PartitionId::all().any(|partition| kept.contains(partition));
+    if is_any_kept && !engine::is_there(options.engine, &options.data) {
+        return Err(Error::DamagedData {
+            path: path.to_owned(),
+            why: format!("{why}, and nobody else holds all of them"),
+        });
+    }
+    let members = plate.members.map(|members| without(members, identity, &kept));
+    let wanted = |key: &[u8]| key == DECISIONS || partition_of(key).is_some_and(|partition| kept.contains(partition));
+    let complete = |records: &Arc<dyn Engine>, loss: &mut Loss| complete(records, identity, members.as_ref(), loss);
+    let ending = format!(".damaged-{}", damaged.0);
+    let wanted: Option<&Wanted<'_>> = if is_any_kept { Some(&wanted) } else { None };
+    let is_refilled = PartitionId::all().any(|partition| !kept.contains(partition));
+    let mended =
+        engine::mend(options.engine, &options.data, &ending, wanted, &complete, is_refilled).map_err(|error| {
+            match error {
+                Error::DamagedData { path, why: more } => {
+                    Error::DamagedData { path, why: format!("{why}; nothing could be repaired: {more}") }
+                }
+                error => error,
+            }
+        })?;
+    say(&mended, identity, is_any_kept, is_refilled);
+    let records = engine::open(options.engine, &options.data)?;
+    let nameplate = Nameplate::write(&options.data, Plate { identity, members: members.clone() })?;
+    let (.., decisions) = own_records(records.as_ref()).map_err(|why| Error::of_records(&options.data, why))?;
+    Ok(Opened { identity, members, decisions, records, nameplate: Some(nameplate), is_refilled })
+}
+
+fn say(mended: &Mended, identity: Identity, is_any_kept: bool, is_refilled: bool) {
+    if let Some(aside) = &mended.aside {
+        tracing::warn!("the damaged records are set aside as {}", aside.display());
+    }
+    if is_any_kept {
+        tracing::warn!("{} records could be read and are kept; lost: {}", mended.loss.kept, mended.loss);
+        let keys: BTreeSet<String> = mended.loss.keys.iter().filter_map(|record| user_key(record)).collect();
+        if !keys.is_empty() {
+            let more =
+                if keys.len() > NAMED_KEYS { format!(", and {} more", keys.len() - NAMED_KEYS) } else { String::new() };
+            let named: Vec<String> = keys.into_iter().take(NAMED_KEYS).collect();
+            tracing::warn!("keys that have lost something: {}{more}", named.join(", "));
+        }
+    }
+    let filled = if is_refilled { ": the other nodes fill it again" } else { "" };
+    tracing::warn!("the node goes on as incarnation {}{filled}", identity.incarnation.0);
+}
+
+/// The user's key that a record belongs to, if it is one's.
+fn user_key(record: &[u8]) -> Option<String> {
+    let mut record = record.to_vec();
+    // The record of a member or field begins as its key's does.
+    if let Some(table @ b'C') = record.first_mut() {
+        *table = b'K';
+    }
+    let batch = Batch { seq: BatchSeq::default(), edits: [(record, None)].into() };
+    batch.keys().next().map(|key| key.escape_ascii().to_string())
+}
+
+/// The partitions whose records are kept, as far as they can be read. Those that an earlier start has set aside may have
+/// been put back.
+fn partitions_to_mend(when: WhenDamaged, plate: &Plate, is_set_aside: bool) -> PartitionSet {
+    let Some(members) = &plate.members else { return PartitionSet::all() };
+    let me = plate.identity.node;
+    let Some(own) = members.nodes.get(&me) else { return PartitionSet::all() };
+    let mut kept = own.filled.clone();
+    if when == WhenDamaged::Repair && is_set_aside {
+        // That start left these to others, which have them no more.
+        for partition in PartitionId::all().filter(|it| own.lost.contains(*it)) {
+            kept.set(partition, Presence::In);
+        }
+    }
+    if when == WhenDamaged::Recover {
+        for (_, other) in members.current().filter(|(node, _)| **node != me) {
+            for partition in PartitionId::all().filter(|partition| other.filled.contains(*partition)) {
+                kept.set(partition, Presence::Out);
+            }
+        }
+    }
+    kept
+}
+
+/// The member list of a node that is left with these partitions.
+fn without(mut members: Members, identity: Identity, kept: &PartitionSet) -> Members {
+    if let Some(own) = members.nodes.get_mut(&identity.node) {
+        for partition in PartitionId::all().filter(|it| own.filled.contains(*it) && !kept.contains(*it)) {
+            own.lost.set(partition, Presence::In);
+        }
+        for partition in PartitionId::all().filter(|it| kept.contains(*it)) {
+            own.lost.set(partition, Presence::Out);
+        }
+        own.filled = kept.clone();
+        own.incarnation = identity.incarnation;
+        own.version += 1;
+    }
+    members
+}
+
+/// The partition of a record; none for the node's own.
+fn partition_of(key: &[u8]) -> Option<PartitionId> {
+    match key {
+        [b'N', ..] => None,
+        [_, high, low, ..] => PartitionId::new(u16::from_be_bytes([*high, *low])),
+        _ => None,
+    }
+}
+
+/// Puts the node's own records to what was mended, and takes out partitions of which too little is left to make a
+/// replica of.
+fn complete(
+    records: &Arc<dyn Engine>,
+    identity: Identity,
+    members: Option<&Members>,
+    loss: &mut Loss,
+) -> Result<(), EngineError> {
+    let is_alone = members.is_none_or(|members| members.current().count() < 2);
+    let mut introduced = BTreeSet::new();
+    while let Some((partition, why)) = first_unreadable(records)? {
+        if is_alone && introduced.insert(partition) && introduce(partition, identity, records)? {
+            continue;
+        }
+        let mut keys = Vec::new();
+        records.scan(EVERYTHING, &mut |key, _| {
+            keys.extend((partition_of(key) == Some(partition)).then(|| key.to_vec()));
+            ControlFlow::Continue(())
+        })?;
+        loss.other.push(format!("partition {partition} with all its {} records ({why})", keys.len()));
+        loss.kept = loss.kept.saturating_sub(keys.len() as u64);
+        records.write(&mut keys.iter().map(|key| (key.as_slice(), None)), Sync::Later)?;
+        if keys.is_empty() {
+            break;
+        }
+    }
+    let decisions = records.get(DECISIONS).ok().flatten();
+    let is_unreadable = decisions.is_some_and(|bytes| identity::decode::<Decisions>(&bytes).is_err());
+    if is_unreadable || loss.keys.iter().any(|key| key == DECISIONS) {
+        loss.other.push("the settings of buckets".to_owned());
+        records.write(&mut std::iter::once((DECISIONS, None)), Sync::Later)?;
+    }
+    let identity = identity::encode(&identity);
+    let members = members.map(identity::encode);
+    let own = [(IDENTITY, Some(identity.as_slice())), (MEMBERS, members.as_deref())];
+    records.write(&mut own.into_iter(), Sync::Disk)
+}
+
+/// Gives other names to those who have written to a partition, where only their names are lost; says whether it was so.
+fn introduce(partition: PartitionId, identity: Identity, records: &Arc<dyn Engine>) -> Result<bool, EngineError> {
+    let me = Actor { node: identity.node, incarnation: identity.incarnation };
+    let names = replica::introduce_anew(partition, me, &Disk::reading(Arc::clone(records))).unwrap_or_default();
+    let mut edits = names.iter().map(|(key, name)| (key.as_slice(), Some(name.as_slice())));
+    records.write(&mut edits, Sync::Later)?;
+    Ok(!names.is_empty())
+}
+
+/// Keeps the members on the nameplate, and says how far a node is that has to be filled again.
+pub(crate) fn keep_nameplate(node: &Arc<Node>, is_refilled: bool) -> Result<(), Error> {
+    if node.options.is_in_memory() {
+        return Ok(());
+    }
+    let node = Arc::clone(node);
+    let put = |node: &Node| {
+        if !node.is_yet_to_join() {
+            let members = node.view().members.clone();
+            node.keep_plate(|plate| plate.members = Some(members));
+        }
+    };
+    put(&node);
+    let keep = move || {
+        let mut said_at = is_refilled.then(Instant::now);
+        loop {
+            std::thread::sleep(PLATE_TIME);
+            put(&node);
+            if said_at.is_some_and(|at| at.elapsed() >= PROGRESS_TIME) {
+                said_at = say_progress(&node).then(Instant::now);
+            }
+        }
+    };
+    std::thread::Builder::new().name("nameplate".to_owned()).spawn(keep).map(drop).map_err(Error::Thread)
+}
+
+/// Is there more to come?
+fn say_progress(node: &Node) -> bool {
+    let view = node.view();
+    let mine = PartitionId::all().map(|partition| view.replicas(partition));
+    let (filling, serving) = mine.fold((0, 0), |(filling, serving), replicas| {
+        let is_filling = replicas.filling.contains(&node.id);
+        (filling + usize::from(is_filling), serving + usize::from(!is_filling && replicas.serving.contains(&node.id)))
+    });
+    if filling > 0 {
+        tracing::info!("filled again: {serving} of {} partitions", serving + filling);
+    } else {
+        tracing::info!("the node is whole again: all of its {serving} partitions are filled");
+        if let Err(why) = engine::set_filled(node.options.engine(), &node.options.data) {
+            tracing::warn!("{why}");
+        }
+    }
+    filling > 0
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::storage::engine::{Edits, KeyRange, VisitRecord};
+
+    /// Records that the system does not let anybody read.
+    struct Refused(EngineError);
+
+    impl Engine for Refused {
+        fn get(&self, _: &[u8]) -> Result<Option<Vec<u8>>, EngineError> {
+            Err(self.0.clone())
+        }
+
+        fn scan(&self, _: KeyRange<'_>, _: &mut VisitRecord<'_>) -> Result<(), EngineError> {
+            Err(self.0.clone())
+        }
+
+        fn scan_back(&self, _: KeyRange<'_>, _: &mut VisitRecord<'_>) -> Result<(), EngineError> {
+            Err(self.0.clone())
+        }
+
+        fn write(&self, _: &mut Edits<'_>, _: Sync) -> Result<(), EngineError> {
+            Err(self.0.clone())
+        }
+
+        fn sync(&self) -> Result<(), EngineError> {
+            Err(self.0.clone())
+        }
+
+        fn wants_syncs(&self) -> bool {
+            false
+        }
+    }
+
+    /// The story: a node that was started with too few file descriptors took its records for damaged, and set them aside.
+    #[test]
+    fn what_the_system_refuses_is_not_taken_for_damage() {
+        let first = |why| first_unreadable(&(Arc::new(Refused(why)) as Arc<dyn Engine>));
+        let too_many = EngineError::Failed("too many open files".to_owned());
+        assert_eq!(first(too_many.clone()).err(), Some(too_many));
+        assert!(first(EngineError::Damaged("a hole".to_owned())).is_ok_and(|found| found.is_some()));
+    }
+}

@@ -1,0 +1,304 @@
+//! How a node starts: it takes its ports, opens its records, finds out who it is in which cluster, and starts its threads.
+
+use std::net::{SocketAddr, TcpListener};
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64};
+use std::sync::{Arc, Mutex, RwLock, mpsc};
+use std::time::Instant;
+
+use replica::{
+    Actor, Cluster, ClusterId, Decisions, Incarnation, Member, Members, NoProcedures, PartitionSet, Procedures, Scales,
+};
+use socket2::{Domain, SockRef, Socket, Type};
+use tokio::runtime::Builder;
+use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
+use tokio::task::LocalSet;
+use uuid::Uuid;
+
+use crate::acl::Acl;
+use crate::clients::Clients;
+use crate::clients::blocked::WaitingClients;
+use crate::clients::monitors::Monitors;
+use crate::clients::notifications::Notifications;
+use crate::clients::pause::Pause;
+use crate::clients::pubsub::PubSub;
+use crate::clients::tracking::Tracking;
+use crate::config::{Config, Placement, ServeOptions, check_label};
+use crate::error::Error;
+use crate::http::{self, Door};
+use crate::keyspace::buckets::Buckets;
+use crate::keyspace::cursors::Cursors;
+use crate::keyspace::functions::Functions;
+use crate::keyspace::scripts::Scripts;
+use crate::keyspace::slots::{self, Slots};
+use crate::keyspace::stream::LastGiven;
+use crate::keyspace::stream::progress::Searches;
+use crate::keyspace::token::{self, Seals};
+use crate::net::address::advertised;
+use crate::net::tls::Certificates;
+use crate::node::drain::Drain;
+use crate::node::holdings::Holdings;
+use crate::node::{Node, Running};
+use crate::peer::Peers;
+use crate::runtime::worker::{self, ToWorker};
+use crate::serve::network::{Network, start_network};
+use crate::serve::recovery;
+use crate::storage::disk::{self, Disk, Durability};
+use crate::storage::identity::{self, Identity};
+use crate::storage::node_file::Nameplate;
+use crate::storage::scrub::{Scrubs, scrub_files};
+use crate::telemetry::latency::Latencies;
+use crate::telemetry::slow_log::SlowLog;
+use crate::telemetry::stats::Stats;
+
+/// The distance of the peer port from the client port.
+const PEER_PORT_OFFSET: u16 = 10_000;
+/// So many connections may wait to be taken at each port; the system has a limit of its own.
+const WAITING_CONNECTIONS: i32 = 1_024;
+/// With less room on its disk a node says so when it starts.
+const LITTLE_ROOM_BYTES: u64 = 512 * 1024 * 1024;
+
+impl Node {
+    /// Starts a node and returns when it takes connections.
+    ///
+    /// # Errors
+    /// [`Error`] says what is in the way.
+    pub fn start(options: ServeOptions) -> Result<Running, Error> {
+        Self::start_with(options, Arc::new(NoProcedures))
+    }
+
+    /// The same, with procedures of one's own for [`Node::call`] and [`Node::sweep`]. Every node of the cluster must
+    /// know them.
+    ///
+    /// # Errors
+    /// As [`Node::start`].
+    pub fn start_with(options: ServeOptions, application: Arc<dyn Procedures>) -> Result<Running, Error> {
+        let name = options.name.as_deref().map(check_label).transpose();
+        let name = name.map_err(|why| Error::Setting("--name".to_owned(), why))?;
+        let acl = Acl::new(&options)?;
+        let lock = if options.is_in_memory() { None } else { Some(identity::lock(&options.data)?) };
+        let (clients, peers) = listen(&options)?;
+        let pages = options.http.map(bind).transpose()?;
+        let certificates = Certificates::new(&options.tls)?;
+        let secret = options.tls.tls_listen.map(bind).transpose()?;
+        let secret_pages = options.tls.https.map(bind).transpose()?;
+        let listen = options.listen;
+        let address = |listener: &TcpListener| listener.local_addr().map_err(|why| Error::Listen(listen, why));
+        let client_address = address(&clients)?;
+        let (advertised, peer_address) = advertised(&options, client_address, address(&peers)?)?;
+
+        let workers = usize::from(options.workers.unwrap_or_else(default_workers));
+        let (inboxes, outlets): (Vec<_>, Vec<_>) = (0..workers).map(|_| unbounded_channel()).unzip();
+        let Opened { identity, members, decisions, disk, has_keys, nameplate, is_refilled } = open(&options, &inboxes)?;
+        for door in [&clients, &peers].into_iter().chain(&pages).chain(&secret).chain(&secret_pages) {
+            let at = address(door)?;
+            SockRef::from(door).listen(WAITING_CONNECTIONS).map_err(|why| Error::Listen(at, why))?;
+        }
+        if let Some(free_bytes) = options.free_bytes().filter(|free| *free < LITTLE_ROOM_BYTES) {
+            let data = options.data.display();
+            tracing::warn!(free_bytes, "{data} is nearly full: the node ends at a write that has no room; make some");
+        }
+
+        let name = name.unwrap_or_else(|| peer_address.to_string());
+        let members = if options.alone {
+            members.map(|kept| kept.alone(identity.node, ClusterId(Some(Uuid::new_v4()))))
+        } else {
+            members
+        };
+        if let Some(nameplate) = nameplate.as_ref().filter(|_| options.alone) {
+            // Before the records: of two lists the later one counts at the next start.
+            let kept = nameplate.change(|plate| plate.members.clone_from(&members));
+            kept.map_err(|why| Error::Directory(options.data.clone(), why))?;
+        }
+        let joins_afresh = options.join.is_some() && members.as_ref().is_none_or(|members| members.nodes.len() < 2);
+        let own = members.as_ref().and_then(|members| members.nodes.get(&identity.node));
+        let filled = match own {
+            Some(own) if !joins_afresh => own.filled.clone(),
+            None if !joins_afresh => PartitionSet::all(),
+            _ => PartitionSet::none(),
+        };
+        let version = own.map_or(1, |own| own.version + 1);
+        let joins = joins_afresh || own.is_none();
+        let moved_from = own.map(|own| own.peer_address).filter(|before| *before != peer_address);
+        let lost = own.filter(|_| !joins_afresh).map_or_else(PartitionSet::none, |own| own.lost.clone());
+        let member =
+            Member { version, lost, ..Member::starting(name, peer_address, advertised, identity.incarnation, filled) };
+        // What a node decided while it was alone is nothing to those it joins.
+        let members = members.map(|kept| if joins_afresh { Members::new(kept.replicas, kept.nodes) } else { kept });
+        let mut decisions = if joins_afresh { Decisions::default() } else { decisions };
+        let had_one_slot = nameplate.as_ref().is_some_and(Nameplate::has_one_slot);
+        let has_one_slot = had_one_slot && !joins_afresh;
+        if options.join.is_none() && members.as_ref().is_none_or(|members| members.nodes.len() < 2) {
+            let by = Actor { node: identity.node, incarnation: identity.incarnation };
+            // Only before there is anything: keys that stand somewhere are not moved.
+            if has_one_slot || options.one_slot && members.is_none() && decisions.is_empty() {
+                slots::decide_one(&mut decisions, by);
+            }
+            token::decide_secret(&mut decisions, by);
+        }
+        let cluster = Cluster::new(identity.node, member, members, options.replicas);
+        let cluster = cluster.with_decisions(decisions).with_automatic_layouts();
+        let joined_in = nameplate.as_ref().map(|nameplate| nameplate.joined_in(joins, moved_from.is_some()));
+        let joined_in = joined_in.transpose().map_err(|why| Error::Directory(options.data.clone(), why))?;
+        let cluster = cluster.joined_in(joined_in.unwrap_or(Incarnation(0)));
+        let cluster = match options.placement {
+            Placement::Planned => cluster.with_planned_placement(),
+            Placement::Automatic => cluster,
+        };
+        let (links, wanted) = unbounded_channel();
+        let node = Arc::new(Node {
+            id: identity.node,
+            config: Config::new(&options),
+            acl,
+            disk,
+            certificates,
+            peers: Peers::new(identity.node, links),
+            application,
+            pubsub: PubSub::default(),
+            notifications: Arc::new(Notifications::new(options.notify_keyspace_events)),
+            monitors: Monitors::default(),
+            buckets: Buckets::default(),
+            functions: Functions::default(),
+            seals: Seals::default(),
+            slots: Slots::new(has_one_slot),
+            joins_afresh,
+            brings_in_one_slot: (joins_afresh && has_keys).then_some(had_one_slot),
+            holdings: Holdings::default(),
+            clients: Clients::default(),
+            pause: Pause::default(),
+            slow_log: SlowLog::default(),
+            scripts: Scripts::default(),
+            stop: tokio::sync::Notify::new(),
+            drain: Drain::default(),
+            latencies: Latencies::default(),
+            scales: Scales::default(),
+            last_given: LastGiven::default(),
+            searches: Searches::default(),
+            cursors: Cursors::new(identity.node, identity.incarnation),
+            waiting_clients: WaitingClients::default(),
+            tracking: Tracking::default(),
+            started: Instant::now(),
+            http_address: pages.as_ref().map(address).transpose()?,
+            tls_address: secret.as_ref().map(address).transpose()?,
+            https_address: secret_pages.as_ref().map(address).transpose()?,
+            next_client: AtomicU64::new(1),
+            stats: Stats::default(),
+            merges: AtomicU64::new(0),
+            incarnation: AtomicU32::new(identity.incarnation.0),
+            view: RwLock::new(Arc::clone(cluster.view())),
+            has_orphans: AtomicBool::new(false),
+            cluster: Mutex::new(cluster),
+            busy: (0..workers).map(|_| AtomicBool::new(false)).collect(),
+            scrubs: Scrubs::new(workers),
+            inboxes,
+            options,
+            nameplate,
+            _lock: lock,
+        });
+        node.with_cluster(|cluster, _, out| cluster.start(out));
+        // What a node begins with is no change that would be written.
+        node.keep_members();
+        node.keep_decisions();
+        recovery::keep_nameplate(&node, is_refilled)?;
+        scrub_files(Arc::clone(&node))?;
+        let plain_pages = pages.map(|listener| Door { listener, by_tls: false });
+        let secret_pages = secret_pages.map(|listener| Door { listener, by_tls: true });
+        let opens = http::start(&node, plain_pages.into_iter().chain(secret_pages).collect())?;
+        start_threads(&node, outlets, Network { clients, secret, peers, wanted, peer_address, moved_from })?;
+        // Nobody hears it where no HTTP is spoken.
+        let _ = opens.send(());
+        Ok(Running { node, client_address })
+    }
+}
+
+fn default_workers() -> u16 {
+    let cores = std::thread::available_parallelism().map_or(1, usize::from);
+    u16::try_from(cores / 2).unwrap_or(1).max(1)
+}
+
+/// Takes a port, and lets nobody in yet: while the records are opened clients are to turn to other nodes, not to wait. One
+/// that another node serves already is refused here; of two that start at once, one is refused when it opens its doors.
+fn bind(address: SocketAddr) -> Result<TcpListener, Error> {
+    let bound = || {
+        let socket = Socket::new(Domain::for_address(address), Type::STREAM, None)?;
+        socket.set_reuse_address(true)?;
+        socket.set_nonblocking(true)?;
+        socket.bind(&address.into())?;
+        Ok(socket.into())
+    };
+    bound().map_err(|why| Error::Listen(address, why))
+}
+
+fn listen(options: &ServeOptions) -> Result<(TcpListener, TcpListener), Error> {
+    let clients = bind(options.listen)?;
+    let peer = match (options.peer_listen, options.listen.port()) {
+        (Some(address), _) => address,
+        (None, 0) => options.listen,
+        (None, port) => {
+            let port = port.checked_add(PEER_PORT_OFFSET).ok_or(Error::PeerPort(port))?;
+            SocketAddr::new(options.listen.ip(), port)
+        }
+    };
+    Ok((clients, bind(peer)?))
+}
+
+struct Opened {
+    identity: Identity,
+    members: Option<Members>,
+    decisions: Decisions,
+    disk: Disk,
+    has_keys: bool,
+    nameplate: Option<Nameplate>,
+    is_refilled: bool,
+}
+
+/// Opens the disk, with this run's incarnation on it; or memory in its place.
+fn open(options: &ServeOptions, inboxes: &[UnboundedSender<ToWorker>]) -> Result<Opened, Error> {
+    let recovery::Opened { identity, members, decisions, records, nameplate, is_refilled } = recovery::open(options)?;
+    // Only who joins others wants to know.
+    let has_keys = options.join.is_some()
+        && disk::has_keys(records.as_ref()).map_err(|why| Error::of_records(&options.data, why))?;
+    let inboxes = inboxes.to_vec();
+    let on_progress = Box::new(move |worker: usize, progress| {
+        if let Some(inbox) = inboxes.get(worker) {
+            let _ = inbox.send(ToWorker::Disk(progress));
+        }
+    });
+    // Nobody waits for what is never on disk.
+    let durability = if options.is_in_memory() { Durability::None } else { options.durability };
+    let disk = Disk::start(records, durability, on_progress)?;
+    Ok(Opened { identity, members, decisions, disk, has_keys, nameplate, is_refilled })
+}
+
+fn start_threads(node: &Arc<Node>, outlets: Vec<UnboundedReceiver<ToWorker>>, network: Network) -> Result<(), Error> {
+    let (started, starts) = mpsc::channel();
+    let mut network = Some(network);
+    let workers = outlets.len();
+    for (index, outlet) in outlets.into_iter().enumerate() {
+        let (node, started, network) = (Arc::clone(node), started.clone(), network.take());
+        let thread = std::thread::Builder::new().name(format!("worker-{index}"));
+        let body = move || {
+            let _vital = worker::Vital;
+            let runtime = match Builder::new_current_thread().enable_all().build() {
+                Ok(runtime) => runtime,
+                Err(why) => return drop(started.send(Err(Error::Thread(why)))),
+            };
+            LocalSet::new().block_on(&runtime, async {
+                if let Some(network) = network
+                    && let Err(error) = start_network(&node, network).await
+                {
+                    return drop(started.send(Err(error)));
+                }
+                let ready = started.clone();
+                let running = worker::run(index, node, outlet, move || drop(ready.send(Ok(()))));
+                if let Err(error) = running.await {
+                    drop(started.send(Err(error)));
+                }
+            });
+        };
+        thread.spawn(body).map_err(Error::Thread)?;
+    }
+    for _ in 0..workers {
+        starts.recv().unwrap_or(Ok(()))?;
+    }
+    Ok(())
+}

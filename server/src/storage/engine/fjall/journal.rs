@@ -1,0 +1,490 @@
+//! The journals of fjall 3, read before fjall reads them: it takes a batch that it cannot read for a last write that
+//! was torn and cuts off everything from there on, without a word, or refuses a last write that was torn indeed (inside
+//! a long value).
+//!
+//! Each batch holds a [`Note`](crate::storage::engine::batch_number::Note). A batch that is not whole is a torn write if it stands at the end of the last journal,
+//! nothing that was acknowledged is missing with it ([`Entry::owed`]), and no later batch says that it was synced.
+//! Everything else is damage.
+//!
+//! fjall's checksum does not cover `seqno`, by which it puts batches in order. It lies between the places of the
+//! batch's note and of the next one; else it was changed, and is put right when the journal is written anew.
+
+pub(crate) mod format;
+mod fragments;
+pub(crate) mod preallocate;
+pub(crate) mod scrub;
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::path::{Path, PathBuf};
+
+use crate::storage::engine::batch_number::{Missing, NOTE};
+use crate::storage::engine::fjall::journal::format::{Batch, SEQNO, batch_at};
+use crate::storage::engine::fjall::journal::fragments::Remains;
+use crate::storage::engine::fjall::journal::preallocate::PAGE;
+use crate::storage::engine::high_water::Entry;
+use crate::storage::engine::unreadable::read_through;
+use crate::storage::engine::{EngineError, Loss};
+
+/// One journal, examined.
+struct Journal {
+    path: PathBuf,
+    /// The bytes up to the zeros at its end.
+    used: usize,
+    /// Where whole batches stand one behind the other.
+    runs: Vec<Range<usize>>,
+    /// Where their sequence numbers are wrong, and what they are to be.
+    wrong: Vec<(usize, u64)>,
+    /// What is left of what stands between them, as whole batches, and where it stood.
+    mended: Vec<(usize, Vec<u8>)>,
+}
+
+/// What the journals of one store are like.
+pub(crate) struct Journals {
+    files: Vec<Journal>,
+    /// Batches that are missing, as far as it shows, and whether some of their records are left.
+    missing: Vec<(Missing, bool)>,
+    /// The keys of records, or edits, that are lost; and how many bytes are.
+    lost: Vec<Vec<u8>>,
+    lost_bytes: usize,
+    /// How many of them were removed, or others in their place.
+    removals: usize,
+    /// How many sequence numbers were changed.
+    changed: usize,
+    /// The whole batches before the first that is not, the last journal's end: what is torn there.
+    torn_at: Option<usize>,
+    /// The last number before what is torn, and that of what is torn, if it can be made out.
+    last: Option<u64>,
+    torn: Option<u64>,
+    /// The last batch that any says was synced.
+    synced: u64,
+    is_damaged: bool,
+}
+
+impl Journals {
+    /// Reads the journals of a store.
+    ///
+    /// # Errors
+    /// If a file cannot be read at all.
+    pub(crate) fn examine(records: &Path, entry: &Entry) -> Result<Self, EngineError> {
+        let mut all = Self {
+            files: Vec::new(),
+            missing: Vec::new(),
+            lost: Vec::new(),
+            lost_bytes: 0,
+            removals: 0,
+            changed: 0,
+            torn_at: None,
+            last: None,
+            torn: None,
+            synced: 0,
+            is_damaged: false,
+        };
+        let paths = journals_in(records)?;
+        let mut before: Option<(Batch, usize)> = None;
+        for (index, (_, path)) in paths.iter().enumerate() {
+            let is_last = index + 1 == paths.len();
+            all.read(path.clone(), is_last, entry, &mut before)?;
+        }
+        if let Some((last, at)) = before {
+            // What comes after the last is known only if the ledger speaks of it.
+            let next = if last.note.number == entry.written { entry.place } else { u64::MAX };
+            all.check_place(&last, at, next);
+        }
+        if all.torn_at.is_some() {
+            let owed = entry.owed().max(all.synced);
+            // Where nothing stands before it, it says itself which batch it is, if it can.
+            all.is_damaged |= all.last.map_or(all.torn.is_some_and(|torn| torn <= owed), |last| last < owed);
+        }
+        Ok(all)
+    }
+
+    fn read(
+        &mut self,
+        path: PathBuf,
+        is_last: bool,
+        entry: &Entry,
+        before: &mut Option<(Batch, usize)>,
+    ) -> Result<(), EngineError> {
+        let (bytes, is_whole) = read_through(&path)?;
+        // Whatever was there, the disk has lost it: that is no torn write.
+        self.is_damaged |= !is_whole;
+        let used = used_bytes(&bytes);
+        self.files.push(Journal { path, used, runs: Vec::new(), wrong: Vec::new(), mended: Vec::new() });
+        let (mut at, mut is_mended) = (0, false);
+        while at < bytes.len() {
+            let (found, from) = match batch_at(&bytes, at, entry.store) {
+                Some(batch) => (Some(batch), at),
+                None if at >= used => break,
+                None => {
+                    let next =
+                        (at + 1..bytes.len()).find_map(|from| Some((batch_at(&bytes, from, entry.store)?, from)));
+                    self.meet_fault(at, is_last, next.is_some());
+                    is_mended = self.mend(&bytes, at, next.as_ref(), before.as_ref().map(|(batch, _)| batch));
+                    next.map_or((None, bytes.len()), |(batch, from)| (Some(batch), from))
+                }
+            };
+            let Some(batch) = found else { break };
+            self.take(batch.clone(), from, before, std::mem::take(&mut is_mended));
+            at = batch.end;
+        }
+        Ok(())
+    }
+
+    /// Something stands there that is no whole batch.
+    fn meet_fault(&mut self, at: usize, is_last: bool, is_followed: bool) {
+        self.is_damaged |= !is_last || (is_followed && self.last.is_none());
+        if is_last && self.torn_at.is_none() {
+            self.torn_at = Some(at);
+        }
+    }
+
+    /// Keeps what is left where no whole batch stands, up to the next one; says whether there is anything.
+    fn mend(&mut self, bytes: &[u8], at: usize, next: Option<&(Batch, usize)>, before: Option<&Batch>) -> bool {
+        let Some(file) = self.files.last_mut() else { return false };
+        let end = next.map_or(file.used, |(_, from)| *from).max(at);
+        let remains = Remains::of(&bytes[at..end]);
+        self.torn = self.torn.or(remains.note().map(|note| note.number));
+        self.lost.extend(remains.lost.iter().cloned());
+        self.lost_bytes += remains.lost_bytes;
+        self.removals += remains.removals;
+        let is_any_left = remains.has(|key| key != NOTE);
+        if is_any_left {
+            // Between those of its neighbours: no other batch has had one of these.
+            let seqno = match (next, before) {
+                (Some((next, _)), _) => next.note.place.saturating_sub(1),
+                (None, Some(before)) => before.seqno.max(before.note.place) + 1,
+                (None, None) => remains.note().map_or(0, |note| note.place),
+            };
+            file.mended.push((at, remains.to_batch(seqno)));
+        }
+        is_any_left
+    }
+
+    fn take(&mut self, batch: Batch, from: usize, before: &mut Option<(Batch, usize)>, is_mended: bool) {
+        let file = self.files.len() - 1;
+        if let Some((last, at)) = before.take() {
+            let expected = last.note.number + 1;
+            if batch.note.number > expected {
+                self.missing.push((Missing::between(last.note.number, batch.note.number - 1), is_mended));
+            }
+            // Behind what is torn, nothing else has to be in order.
+            self.is_damaged |= batch.note.number != expected && self.torn_at.is_none();
+            self.check_place(&last, at, batch.note.place);
+        }
+        self.synced = self.synced.max(batch.note.synced);
+        if self.torn_at.is_none() {
+            self.last = Some(batch.note.number);
+        }
+        let runs = &mut self.files[file].runs;
+        match runs.last_mut().filter(|run| run.end == from) {
+            Some(run) => run.end = batch.end,
+            None => runs.push(from..batch.end),
+        }
+        // Its place is judged when the next one is known: by then in which file it stood.
+        *before = Some((batch, file << 40 | from));
+    }
+
+    fn check_place(&mut self, batch: &Batch, at: usize, next: u64) {
+        if !(batch.note.place..next).contains(&batch.seqno) {
+            self.changed += 1;
+            self.is_damaged = true;
+            let (file, from) = (at >> 40, at & ((1 << 40) - 1));
+            self.files[file].wrong.push((from, batch.note.place));
+        }
+    }
+
+    /// What is damaged, if anything is.
+    pub(crate) fn damage(&self, entry: &Entry) -> Option<String> {
+        self.is_damaged.then(|| {
+            let mut what: Vec<String> =
+                self.missing.iter().map(|(missing, _)| format!("{missing} cannot be read")).collect();
+            if let (Some(_), Some(last), true) = (self.torn_at, self.last, self.missing.is_empty()) {
+                let end = entry.owed().max(self.synced).max(last + 1);
+                what.push(format!("{} at the end cannot be read", Missing::between(last, end)));
+            }
+            if self.changed > 0 {
+                what.push(format!("the order of {} batches was changed", self.changed));
+            }
+            if what.is_empty() { "a journal cannot be read".to_owned() } else { what.join(", ") }
+        })
+    }
+
+    /// Cuts a torn last write off, and keeps what is cut off beside the journal.
+    ///
+    /// # Errors
+    /// If that cannot be written.
+    pub(crate) fn cut_torn(&self) -> Result<(), EngineError> {
+        let (Some(at), Some(file)) = (self.torn_at, self.files.last()) else { return Ok(()) };
+        let mut bytes = std::fs::read(&file.path)?.split_off(at);
+        bytes.truncate(used_bytes(&bytes));
+        let kept = file.path.with_extension(format!("torn-{at}"));
+        std::fs::write(&kept, &bytes)?;
+        let journal = std::fs::File::options().write(true).open(&file.path)?;
+        journal.set_len(at as u64)?;
+        journal.sync_all()?;
+        tracing::warn!(
+            "the last write before the end was torn and never acknowledged: its {} bytes were cut off and are in {}",
+            bytes.len(),
+            kept.display()
+        );
+        Ok(())
+    }
+
+    /// Removes the journals if nothing was ever written into them: fjall then makes a new one, and what it makes can be
+    /// [filled ahead](ahead). Not where there are tables: it would number its batches from 0 again, beside theirs.
+    ///
+    /// # Errors
+    /// If that fails.
+    pub(crate) fn remove_unused(&self) -> Result<(), EngineError> {
+        if self.files.iter().all(|journal| journal.used == 0) {
+            for journal in &self.files {
+                std::fs::remove_file(&journal.path)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Writes every whole batch, and what is left of the others, into journals of the same names in another folder.
+    ///
+    /// # Errors
+    /// If they cannot be written.
+    pub(crate) fn write_whole(&self, into: &Path) -> Result<(), EngineError> {
+        for journal in &self.files {
+            let (mut bytes, _) = read_through(&journal.path)?;
+            for (at, seqno) in &journal.wrong {
+                bytes[*at..][SEQNO].copy_from_slice(&seqno.to_le_bytes());
+            }
+            let whole = journal.runs.iter().map(|run| (run.start, &bytes[run.clone()]));
+            let mended = journal.mended.iter().map(|(at, batch)| (*at, batch.as_slice()));
+            let in_order: BTreeMap<usize, &[u8]> = whole.chain(mended).collect();
+            let written = in_order.into_values().collect::<Vec<_>>().concat();
+            std::fs::write(into.join(journal.path.file_name().unwrap_or_default()), written)?;
+        }
+        Ok(())
+    }
+
+    /// Notes what is lost of what is no whole batch.
+    pub(crate) fn note_loss(&self, loss: &mut Loss) {
+        let lost = self.missing.iter().filter(|(_, is_mended)| !is_mended);
+        loss.other.extend(lost.map(|(missing, _)| format!("{missing} of the journal")));
+        if self.lost_bytes > 0 {
+            loss.other.push(format!("{} bytes of the journal that are no whole records", self.lost_bytes));
+        }
+        if self.removals > 0 {
+            loss.other.push(format!("which of {} records were removed: they are kept", self.removals));
+        }
+        loss.keys.extend(self.lost.iter().filter(|key| key.as_slice() != NOTE).cloned());
+    }
+}
+
+/// Everything but the zeros at the end: most of a new journal is that, so they are looked at by pages.
+fn used_bytes(bytes: &[u8]) -> usize {
+    let is_empty = |page: &&[u8]| **page == PAGE[..page.len()];
+    let zeros: usize = bytes.rchunks(PAGE.len()).take_while(is_empty).map(<[u8]>::len).sum();
+    let rest = &bytes[..bytes.len() - zeros];
+    rest.iter().rposition(|byte| *byte != 0).map_or(0, |last| last + 1)
+}
+
+/// The journals below a folder, in order, with their numbers.
+fn journals_in(records: &Path) -> Result<Vec<(u64, PathBuf)>, EngineError> {
+    let mut found = Vec::new();
+    for entry in std::fs::read_dir(records)? {
+        let path = entry?.path();
+        if path.extension().is_some_and(|ending| ending == "jnl") {
+            let id = path.file_stem().and_then(|id| id.to_str()).and_then(|id| id.parse::<u64>().ok());
+            let id = id.ok_or_else(|| EngineError::Damaged(format!("{} is no journal's name", path.display())))?;
+            found.push((id, path));
+        }
+    }
+    found.sort();
+    Ok(found)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::path::Path;
+
+    use super::{Journals, used_bytes};
+    use crate::storage::engine::batch_number::Note;
+    use crate::storage::engine::fjall::journal::format::{SEQNO, batch_at};
+    use crate::storage::engine::high_water::Entry;
+    use crate::storage::engine::{Engine as _, EngineKind, Loss, Sync, open, open_raw};
+
+    #[test]
+    fn what_is_used_ends_where_only_zeros_follow() {
+        for (used, zeros) in [(0, 0), (0, 1), (0, 10_000), (1, 0), (1, 4096), (4096, 5000), (5000, 4095)] {
+            let mut bytes = vec![0; used + zeros];
+            bytes[..used].iter_mut().last().into_iter().for_each(|last| *last = 7);
+            assert_eq!(used_bytes(&bytes), used, "before {zeros} zeros");
+        }
+    }
+
+    /// A store of ten batches in one journal, the bytes of that, and the ledger's last word.
+    fn ten_batches(folder: &Path) -> (Vec<u8>, Entry) {
+        let engine = open(EngineKind::Fjall, folder).unwrap();
+        for n in 0..10_u8 {
+            let value = vec![n; 200];
+            engine.write(&mut std::iter::once((b"K".as_slice(), Some(value.as_slice()))), Sync::Disk).unwrap();
+        }
+        drop(engine);
+        let records = folder.join("records");
+        let entry = crate::storage::engine::high_water::Ledger::open(&records).unwrap().entry();
+        let journal = records.join("1.jnl");
+        let bytes = std::fs::read(&journal).unwrap();
+        let end = bytes.iter().rposition(|byte| *byte != 0).unwrap() + 1;
+        std::fs::write(&journal, &bytes[..end]).unwrap();
+        (bytes[..end].to_vec(), entry)
+    }
+
+    fn starts(bytes: &[u8], store: u64) -> Vec<usize> {
+        let mut starts = vec![0];
+        while let Some(batch) = batch_at(bytes, *starts.last().unwrap(), store) {
+            starts.push(batch.end);
+        }
+        starts
+    }
+
+    #[test]
+    fn our_reader_agrees_with_what_fjall_writes() {
+        let folder = tempfile::tempdir().unwrap();
+        let (bytes, entry) = ten_batches(folder.path());
+        let starts = starts(&bytes, entry.store);
+        assert_eq!((starts.len(), starts.last()), (11, Some(&bytes.len())));
+        let last = batch_at(&bytes, starts[9], entry.store).unwrap();
+        assert_eq!(last.note, Note { store: entry.store, number: 10, place: last.seqno, synced: 9 });
+        assert!(batch_at(&bytes, starts[9], entry.store + 1).is_none(), "another store's batch is none");
+        let journals = Journals::examine(&folder.path().join("records"), &entry).unwrap();
+        assert!(journals.damage(&entry).is_none() && journals.torn_at.is_none());
+    }
+
+    #[test]
+    fn every_bit_of_a_journal_counts() {
+        let folder = tempfile::tempdir().unwrap();
+        let (bytes, entry) = ten_batches(folder.path());
+        let (records, journal) = (folder.path().join("records"), folder.path().join("records/1.jnl"));
+        for bit in (0..bytes.len() * 8).step_by(7) {
+            let mut flipped = bytes.clone();
+            flipped[bit / 8] ^= 1 << (bit % 8);
+            std::fs::write(&journal, flipped).unwrap();
+            let journals = Journals::examine(&records, &entry).unwrap();
+            assert!(journals.damage(&entry).is_some(), "bit {bit} of {}", bytes.len() * 8);
+        }
+    }
+
+    #[test]
+    fn a_tail_is_torn_only_where_nothing_is_owed() {
+        let folder = tempfile::tempdir().unwrap();
+        let (bytes, entry) = ten_batches(folder.path());
+        let (records, journal) = (folder.path().join("records"), folder.path().join("records/1.jnl"));
+        let starts = starts(&bytes, entry.store);
+        let behind = Entry { written: 9, synced: 9, ..entry };
+        for cut in starts[9] + 1..starts[10] {
+            std::fs::write(&journal, &bytes[..cut]).unwrap();
+            assert!(Journals::examine(&records, &entry).unwrap().damage(&entry).is_some(), "cut at {cut}");
+            let journals = Journals::examine(&records, &behind).unwrap();
+            assert_eq!((journals.damage(&behind), journals.torn_at), (None, Some(starts[9])), "cut at {cut}");
+        }
+        // The ledger knows of two batches only; the ninth says that the eighth was synced.
+        let mut holed = bytes.clone();
+        holed[starts[7] + 40] ^= 1;
+        std::fs::write(&journal, &holed).unwrap();
+        let old = Entry { written: 2, synced: 2, ..entry };
+        assert!(Journals::examine(&records, &old).unwrap().damage(&old).is_some_and(|why| why.contains("batch 8")));
+    }
+
+    #[test]
+    fn a_changed_order_is_put_right_and_other_damage_leaves_the_rest() {
+        let folder = tempfile::tempdir().unwrap();
+        let (bytes, entry) = ten_batches(folder.path());
+        let (records, journal) = (folder.path().join("records"), folder.path().join("records/1.jnl"));
+        let starts = starts(&bytes, entry.store);
+        let mut flipped = bytes.clone();
+        flipped[starts[9] + SEQNO.start] ^= 0x80;
+        flipped[starts[3] + 60] ^= 1;
+        std::fs::write(&journal, flipped).unwrap();
+        let into = tempfile::tempdir().unwrap();
+        let mut loss = Loss::default();
+        let journals = Journals::examine(&records, &entry).unwrap();
+        journals.write_whole(into.path()).unwrap();
+        journals.note_loss(&mut loss);
+        assert!(loss.to_string().contains("batch 4"), "{loss}");
+        assert_eq!(loss.keys, [b"K"]);
+        let written = std::fs::read(into.path().join("1.jnl")).unwrap();
+        assert_eq!(written, [&bytes[..starts[3]], &bytes[starts[4]..]].concat());
+    }
+
+    /// The story: what a mending writes stands in batches of a megabyte, and the next flipped bit cost all of one.
+    #[test]
+    fn one_flipped_bit_costs_one_record_however_many_were_written_with_it() {
+        let folder = tempfile::tempdir().unwrap();
+        let engine = open(EngineKind::Fjall, folder.path()).unwrap();
+        let key = |n: usize| format!("K{n:03}").into_bytes();
+        // Some are kept packed.
+        let value = |n: usize| vec![b'a' + (n % 26) as u8; if n.is_multiple_of(10) { 9_000 } else { 9 }];
+        let pairs: Vec<_> = (0..50).map(|n| (key(n), value(n))).collect();
+        let all = || pairs.iter().map(|(key, value)| (key.as_slice(), Some(value.as_slice())));
+        // Those of a partition's log stand together, under a checksum of their own.
+        let recent = (b"L\0\0event".as_slice(), Some(b"K".as_slice()));
+        engine.write(&mut all().chain([recent]), Sync::Disk).unwrap();
+        engine.write(&mut (40..50).map(|n| (pairs[n].0.as_slice(), None)), Sync::Disk).unwrap();
+        drop(engine);
+        let records = folder.path().join("records");
+        let entry = crate::storage::engine::high_water::Ledger::open(&records).unwrap().entry();
+        let journal = records.join("1.jnl");
+        let bytes = std::fs::read(&journal).unwrap();
+        let last = (0..).find_map(|n| batch_at(&bytes, n, entry.store).filter(|batch| batch.note.number == 2));
+        let (bytes, whole) = (&bytes[..last.unwrap().end], (0..40).collect::<Vec<_>>());
+        for at in (0..bytes.len()).step_by(17) {
+            let mut flipped = bytes.to_vec();
+            flipped[at] ^= 1 << (at % 8);
+            std::fs::write(&journal, flipped).unwrap();
+            let (into, mut loss) = (tempfile::tempdir().unwrap(), Loss::default());
+            let (old, _) =
+                crate::storage::engine::fjall::rescue::open_readable(&records, into.path(), &entry, &mut loss).unwrap();
+            let left: Vec<usize> = (0..50).filter(|n| old.get(&key(*n)).unwrap().is_some()).collect();
+            let lost: Vec<usize> = whole.iter().copied().filter(|n| !left.contains(n)).collect();
+            let lost_recent = usize::from(old.get(recent.0).unwrap().is_none());
+            assert!(lost.len() + lost_recent <= 1, "bit at {at} of {}: {lost:?} {loss}", bytes.len());
+            let back: Vec<usize> = left.iter().copied().filter(|n| *n >= 40).collect();
+            let is_named = |n: &usize| loss.keys.contains(&key(*n)) || !loss.is_nothing();
+            assert!(back.iter().chain(&lost).all(is_named), "bit at {at}: {lost:?} lost, {back:?} back, {loss:?}");
+            assert!(back.len() <= 1 || loss.keys.len() >= back.len(), "bit at {at}: {back:?} back, {loss:?}");
+        }
+    }
+
+    #[test]
+    fn the_only_batch_of_a_journal_was_not_torn_if_it_is_owed() {
+        let folder = tempfile::tempdir().unwrap();
+        let engine = open(EngineKind::Fjall, folder.path()).unwrap();
+        engine
+            .write(&mut [(b"K".as_slice(), Some(b"v".as_slice())), (b"Ka", Some(b"w"))].into_iter(), Sync::Disk)
+            .unwrap();
+        drop(engine);
+        let records = folder.path().join("records");
+        let entry = crate::storage::engine::high_water::Ledger::open(&records).unwrap().entry();
+        let journal = records.join("1.jnl");
+        let mut bytes = std::fs::read(&journal).unwrap();
+        let at = bytes.iter().position(|byte| *byte == b'w').unwrap();
+        bytes[at] ^= 1;
+        std::fs::write(&journal, bytes).unwrap();
+        assert!(Journals::examine(&records, &entry).unwrap().damage(&entry).is_some());
+        let (into, mut loss) = (tempfile::tempdir().unwrap(), Loss::default());
+        let (old, _) =
+            crate::storage::engine::fjall::rescue::open_readable(&records, into.path(), &entry, &mut loss).unwrap();
+        assert_eq!((old.get(b"K").unwrap().is_some(), old.get(b"Ka").unwrap().is_some()), (true, false));
+        let unwritten = Entry { written: 0, synced: 0, ..entry };
+        assert!(
+            Journals::examine(&records, &unwritten).unwrap().damage(&unwritten).is_none(),
+            "nobody was promised it"
+        );
+    }
+
+    #[test]
+    fn what_was_never_written_is_no_damage() {
+        let folder = tempfile::tempdir().unwrap();
+        drop(open_raw(EngineKind::Fjall, folder.path()).unwrap());
+        let entry = Entry::default();
+        assert!(Journals::examine(folder.path(), &entry).unwrap().damage(&entry).is_none());
+    }
+}

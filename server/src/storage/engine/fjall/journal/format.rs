@@ -1,0 +1,85 @@
+//! The journals of fjall 3, byte by byte.
+//!
+//! ```text
+//! journal = batch .. zeros          files <id>.jnl, the greatest id is written to; numbers little-endian
+//! batch   = 1 items:4 seqno:8  item ..  3 xxh3(items):8 "FJL" 3
+//! item    = 2 type:1 compression:1 keyspace:8 key_len:2 value_len:4 stored_len:4 key stored
+//! ```
+
+use std::ops::Range;
+
+use xxhash_rust::xxh3::Xxh3;
+
+use crate::storage::engine::batch_number::{NOTE, Note};
+
+pub(in crate::storage::engine) const START: u8 = 1;
+pub(in crate::storage::engine) const ITEM: u8 = 2;
+pub(in crate::storage::engine) const END: u8 = 3;
+pub(in crate::storage::engine) const TRAILER: &[u8] = b"FJL\x03";
+/// What a batch and each of its items take beside keys and values.
+pub(in crate::storage::engine) const BATCH_BYTES: usize = 26;
+pub(in crate::storage::engine) const ITEM_BYTES: usize = 21;
+/// Where the sequence number stands in a batch; its items begin behind it.
+pub(in crate::storage::engine) const SEQNO: Range<usize> = 5..13;
+
+/// One whole batch.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Batch {
+    pub(super) seqno: u64,
+    pub(super) note: Note,
+    pub(super) end: usize,
+}
+
+/// Takes bytes from the front.
+pub(in crate::storage::engine) struct Reader<'b> {
+    pub(in crate::storage::engine) bytes: &'b [u8],
+    pub(in crate::storage::engine) at: usize,
+}
+
+impl<'b> Reader<'b> {
+    pub(in crate::storage::engine) fn take(&mut self, len: usize) -> Option<&'b [u8]> {
+        let end = self.at.checked_add(len)?;
+        let taken = self.bytes.get(self.at..end)?;
+        self.at = end;
+        Some(taken)
+    }
+
+    /// A little-endian number of so many bytes.
+    pub(in crate::storage::engine) fn number(&mut self, len: usize) -> Option<u64> {
+        Some(self.take(len)?.iter().rev().fold(0, |number, byte| number << 8 | u64::from(*byte)))
+    }
+
+    pub(in crate::storage::engine) fn len(&mut self, bytes: usize) -> Option<usize> {
+        usize::try_from(self.number(bytes)?).ok()
+    }
+
+    pub(in crate::storage::engine) fn tag(&mut self, tag: u8) -> Option<()> {
+        (self.number(1)? == u64::from(tag)).then_some(())
+    }
+}
+
+/// The batch that begins there, if it is whole and one of this store's.
+pub(super) fn batch_at(bytes: &[u8], at: usize, store: u64) -> Option<Batch> {
+    let mut reader = Reader { bytes, at };
+    reader.tag(START)?;
+    let items = reader.number(4)?;
+    let seqno = reader.number(8)?;
+    let (mut hasher, mut note) = (Xxh3::new(), None);
+    for _ in 0..items {
+        let from = reader.at;
+        reader.tag(ITEM)?;
+        reader.take(2 + 8)?;
+        let (key, _, stored) = (reader.len(2)?, reader.len(4)?, reader.len(4)?);
+        let (key, stored) = (reader.take(key)?, reader.take(stored)?);
+        if key == NOTE {
+            note = Note::unseal(stored);
+        }
+        hasher.update(&bytes[from..reader.at]);
+    }
+    reader.tag(END)?;
+    let checksum = reader.number(8)?;
+    let is_whole = checksum == hasher.digest() && reader.take(TRAILER.len())? == TRAILER;
+    // 0: the ledger that knew it is gone.
+    let note = note.filter(|note| is_whole && (note.store == store || store == 0))?;
+    Some(Batch { seqno, note, end: reader.at })
+}

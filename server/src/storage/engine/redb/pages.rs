@@ -1,0 +1,129 @@
+//! The file of redb, with a checksum in memory for each page that has passed on its way in or out: 8 bytes for 4 KiB.
+//!
+//! redb looks at its own checksums only while nobody else uses the file. By these a scrub finds what has changed on disk
+//! while it is open. An opening reads, and checks, every page in use: so each of those has one.
+
+use std::fs::File;
+use std::io;
+use std::ops::Bound;
+use std::path::PathBuf;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use redb::backends::FileBackend;
+use redb::{BackendError, DatabaseError, StorageBackend};
+
+use crate::storage::engine::{EngineError, Pace, gone};
+
+const PAGE_BYTES: usize = 4096;
+
+/// The file, as redb and the scrub share it.
+#[derive(Clone, Debug)]
+pub(super) struct Pages {
+    path: PathBuf,
+    file: Arc<FileBackend>,
+    /// By the number of the page. Held while one is written, so that the scrub never sees half of that.
+    sums: Arc<Mutex<Vec<Option<u32>>>>,
+}
+
+impl Pages {
+    pub(super) fn open(path: PathBuf) -> Result<Self, DatabaseError> {
+        let file = File::options().read(true).write(true).create(true).truncate(false).open(&path)?;
+        Ok(Self { path, file: Arc::new(FileBackend::new(file)?), sums: Arc::default() })
+    }
+
+    fn sums(&self) -> MutexGuard<'_, Vec<Option<u32>>> {
+        self.sums.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Holds each page against its checksum.
+    pub(super) fn scrub(&self, pace: &mut Pace<'_>) -> Result<(), EngineError> {
+        if !self.path.try_exists()? {
+            return Err(gone());
+        }
+        let (mut page, count) = ([0; PAGE_BYTES], self.sums().len());
+        for number in 0..count {
+            let sums = self.sums();
+            let Some(sum) = sums.get(number).copied().flatten() else { continue };
+            self.file.read((number * PAGE_BYTES) as u64, &mut page)?;
+            drop(sums);
+            if crc32fast::hash(&page) != sum {
+                return Err(EngineError::Damaged(format!("page {number} of the file is not what was written")));
+            }
+            pace(PAGE_BYTES);
+        }
+        Ok(())
+    }
+}
+
+/// The checksum's place of each page that these bytes touch, and the page, if they have all of it.
+fn touched<'a>(
+    sums: &'a mut Vec<Option<u32>>,
+    offset: u64,
+    bytes: &'a [u8],
+) -> impl Iterator<Item = (&'a mut Option<u32>, Option<&'a [u8]>)> {
+    let offset = offset as usize;
+    let numbers = offset / PAGE_BYTES..(offset + bytes.len()).div_ceil(PAGE_BYTES);
+    sums.resize(sums.len().max(numbers.end), None);
+    let page = move |number: usize| bytes.get((number * PAGE_BYTES).checked_sub(offset)?..)?.get(..PAGE_BYTES);
+    sums[numbers.clone()].iter_mut().zip(numbers.map(page))
+}
+
+impl StorageBackend for Pages {
+    fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
+        self.file.read(offset, out)?;
+        for (sum, page) in touched(&mut self.sums(), offset, out).filter(|(sum, _)| sum.is_none()) {
+            *sum = page.map(crc32fast::hash);
+        }
+        Ok(())
+    }
+
+    fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
+        let mut sums = self.sums();
+        let written = self.file.write(offset, data);
+        for (sum, page) in touched(&mut sums, offset, data) {
+            *sum = page.filter(|_| written.is_ok()).map(crc32fast::hash);
+        }
+        written
+    }
+
+    fn set_len(&self, len: u64) -> io::Result<()> {
+        self.sums().truncate(len as usize / PAGE_BYTES);
+        self.file.set_len(len)
+    }
+
+    fn len(&self) -> io::Result<u64> {
+        self.file.len()
+    }
+
+    fn sync_data(&self) -> io::Result<()> {
+        self.file.sync_data()
+    }
+
+    fn close(&self) -> io::Result<()> {
+        self.file.close()
+    }
+
+    fn try_lock_range(&self, start: Bound<u64>, end: Bound<u64>) -> Result<bool, BackendError> {
+        self.file.try_lock_range(start, end)
+    }
+
+    fn try_lock_shared_range(&self, start: Bound<u64>, end: Bound<u64>) -> Result<bool, BackendError> {
+        self.file.try_lock_shared_range(start, end)
+    }
+
+    fn lock_range(&self, start: Bound<u64>, end: Bound<u64>) -> Result<(), BackendError> {
+        self.file.lock_range(start, end)
+    }
+
+    fn lock_shared_range(&self, start: Bound<u64>, end: Bound<u64>) -> Result<(), BackendError> {
+        self.file.lock_shared_range(start, end)
+    }
+
+    fn unlock_range(&self, start: Bound<u64>, end: Bound<u64>) -> Result<(), BackendError> {
+        self.file.unlock_range(start, end)
+    }
+
+    fn query_lock_range(&self, start: Bound<u64>, end: Bound<u64>) -> Result<bool, BackendError> {
+        self.file.query_lock_range(start, end)
+    }
+}

@@ -1,0 +1,105 @@
+//! Files that a disk does not give back whole.
+
+use std::fs::File;
+use std::io::{self, Write};
+use std::os::unix::fs::FileExt as _;
+use std::path::Path;
+
+/// What is read at once.
+const PIECE_BYTES: usize = 1024 * 1024;
+/// What is given up at once: as much as disks and file systems keep one checksum of.
+const SECTOR_BYTES: usize = 4096;
+/// Stands where nothing could be read. Not 0: that would look like a part that was never written.
+const UNREADABLE: u8 = 0xff;
+
+/// Does the disk say that it has lost what it is asked for? So Linux calls it: an error of the device, a bad medium
+/// (`ENODATA`), or a checksum that does not match, of the disk (`EILSEQ`) or of the file system (`EBADMSG`, `EUCLEAN`).
+pub(super) fn is_unreadable(why: &io::Error) -> bool {
+    use rustix::io::Errno;
+    let lost = [Errno::IO, Errno::NODATA, Errno::ILSEQ, Errno::BADMSG, Errno::UCLEAN];
+    Errno::from_io_error(why).is_some_and(|errno| lost.contains(&errno))
+}
+
+/// Copies all of a file that can be read, and fills up what cannot.
+///
+/// # Errors
+/// If it cannot be opened, or reading fails for another reason than that the disk has lost it, or writing fails.
+pub(super) fn copy_through(from: &Path, into: &mut impl Write) -> io::Result<()> {
+    let file = File::open(from)?;
+    let mut piece = vec![0; PIECE_BYTES];
+    let (mut at, len) = (0, file.metadata()?.len());
+    while at < len {
+        let size = usize::try_from(len - at).map_or(PIECE_BYTES, |left| left.min(PIECE_BYTES));
+        let piece = &mut piece[..size];
+        match file.read_exact_at(piece, at) {
+            Err(why) if is_unreadable(&why) => read_sectors(&file, piece, at)?,
+            read => read?,
+        }
+        into.write_all(piece)?;
+        at += size as u64;
+    }
+    Ok(())
+}
+
+/// The same, into memory, with whether all could be read.
+///
+/// # Errors
+/// As [`copy_through`].
+pub(super) fn read_through(from: &Path) -> io::Result<(Vec<u8>, bool)> {
+    match std::fs::read(from) {
+        Err(why) if is_unreadable(&why) => {
+            let mut bytes = Vec::new();
+            copy_through(from, &mut bytes)?;
+            Ok((bytes, false))
+        }
+        read => Ok((read?, true)),
+    }
+}
+
+fn read_sectors(file: &File, piece: &mut [u8], at: u64) -> io::Result<()> {
+    for (index, sector) in piece.chunks_mut(SECTOR_BYTES).enumerate() {
+        match file.read_exact_at(sector, at + (index * SECTOR_BYTES) as u64) {
+            Err(why) if is_unreadable(&why) => sector.fill(UNREADABLE),
+            read => read?,
+        }
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::storage::engine::EngineError;
+
+    #[test]
+    fn what_a_disk_has_lost_is_damage_and_what_the_system_refuses_is_not() {
+        let error = |errno: rustix::io::Errno| EngineError::from(io::Error::from(errno));
+        assert!(matches!(error(rustix::io::Errno::IO), EngineError::Damaged(_)));
+        assert!(matches!(error(rustix::io::Errno::UCLEAN), EngineError::Damaged(_)));
+        assert!(matches!(error(rustix::io::Errno::MFILE), EngineError::Failed(_)));
+        assert!(matches!(error(rustix::io::Errno::NOSPC), EngineError::Full(_)));
+    }
+
+    #[test]
+    fn a_file_is_copied_whole() {
+        let folder = tempfile::tempdir().unwrap();
+        let bytes: Vec<u8> = (0..PIECE_BYTES + 5_000).map(|at| at as u8).collect();
+        std::fs::write(folder.path().join("file"), &bytes).unwrap();
+        let mut copy = Vec::new();
+        copy_through(&folder.path().join("file"), &mut copy).unwrap();
+        assert!(copy == bytes && read_through(&folder.path().join("file")).unwrap() == (bytes, true));
+    }
+
+    /// The kernel gives a process its own memory as a file, and an error of the device where there is none.
+    #[test]
+    fn what_cannot_be_read_is_filled_up() {
+        let file = File::open("/proc/self/mem").unwrap();
+        let here = Box::new([7_u8; SECTOR_BYTES]);
+        assert!(file.read_exact_at(&mut [0], 0).is_err_and(|why| is_unreadable(&why)));
+        let mut piece = vec![0; 2 * SECTOR_BYTES];
+        read_sectors(&file, &mut piece, 0).unwrap();
+        assert!(piece.iter().all(|byte| *byte == UNREADABLE));
+        read_sectors(&file, &mut piece[..SECTOR_BYTES], here.as_ptr().addr() as u64).unwrap();
+        assert!(piece[..SECTOR_BYTES] == *here);
+    }
+}

@@ -1,0 +1,174 @@
+//! Who a node is and whom it knows, in a file of its own outside the records: so that a node whose records cannot be
+//! read knows under which names it must not write again, and who has what it held.
+//!
+//! ```text
+//! file `node`: version:1 Plate (postcard) crc32:4      big-endian; replaced as a whole
+//! ```
+//! The incarnation in it is synced before the first event of that incarnation. The members in it may be a second old.
+
+use std::fs::File;
+use std::io::{self, Write as _};
+use std::path::{Path, PathBuf};
+use std::sync::{Mutex, PoisonError};
+
+use replica::{Incarnation, Members};
+use serde::{Deserialize, Serialize};
+
+use crate::error::Error;
+use crate::storage::engine::EngineError;
+use crate::storage::identity::{self, Identity};
+
+/// The file that says that all keys are in one slot.
+const ONE_SLOT: &str = "one-slot";
+
+/// What it says.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Plate {
+    /// The node.
+    pub identity: Identity,
+    /// The members it knows.
+    pub members: Option<Members>,
+}
+
+/// The file.
+pub struct Nameplate {
+    directory: PathBuf,
+    plate: Mutex<Plate>,
+}
+
+impl Nameplate {
+    /// What the file in a data directory says; nothing if there is none.
+    ///
+    /// # Errors
+    /// [`Error::DamagedData`] if it does not match its checksum.
+    pub fn read(directory: &Path) -> Result<Option<Plate>, Error> {
+        let path = directory.join("node");
+        let bytes = match std::fs::read(&path) {
+            Ok(bytes) => bytes,
+            Err(why) if why.kind() == io::ErrorKind::NotFound => return Ok(None),
+            Err(why) => return Err(Error::Directory(directory.to_owned(), why)),
+        };
+        let damaged = |why: &str| Error::DamagedData { path: path.clone(), why: why.to_owned() };
+        let (plate, checksum) = bytes.split_last_chunk().ok_or_else(|| damaged("it is cut short"))?;
+        if u32::from_be_bytes(*checksum) != crc32fast::hash(plate) {
+            return Err(damaged("it does not match its checksum"));
+        }
+        identity::decode(plate).map(Some).map_err(|why| damaged(&why))
+    }
+
+    /// Writes it for a node that starts.
+    ///
+    /// # Errors
+    /// If it cannot be written.
+    pub fn write(directory: &Path, plate: Plate) -> Result<Self, Error> {
+        let nameplate = Self { directory: directory.to_owned(), plate: Mutex::new(plate.clone()) };
+        nameplate.put(&plate).map_err(|why| Error::of_records(directory, EngineError::from(why)))?;
+        Ok(nameplate)
+    }
+
+    /// Changes it; returns when that is on disk.
+    ///
+    /// # Errors
+    /// If it cannot be written.
+    pub fn change(&self, how: impl FnOnce(&mut Plate)) -> io::Result<()> {
+        let plate = &mut *self.plate.lock().unwrap_or_else(PoisonError::into_inner);
+        let before = plate.clone();
+        how(plate);
+        if *plate == before { Ok(()) } else { self.put(plate) }
+    }
+
+    /// In which run the node joined, if it has been reached at one address ever since; else 0. A file `joined` says so,
+    /// which is written anew when the node `joins` or moves.
+    ///
+    /// # Errors
+    /// If it cannot be written or read.
+    pub fn joined_in(&self, joins: bool, moves: bool) -> io::Result<Incarnation> {
+        let path = self.directory.join("joined");
+        if joins || moves {
+            let run = if joins {
+                self.plate.lock().unwrap_or_else(PoisonError::into_inner).identity.incarnation.0
+            } else {
+                0
+            };
+            self.replace("joined", run.to_string().as_bytes())?;
+        }
+        // One that is not whole says nothing.
+        Ok(Incarnation(std::fs::read_to_string(path).ok().and_then(|run| run.parse().ok()).unwrap_or(0)))
+    }
+
+    /// Are all keys in one slot? A file says so, for as long as the node belongs to the same cluster: whoever did not know
+    /// it for a moment would not find them.
+    pub fn has_one_slot(&self) -> bool {
+        self.directory.join(ONE_SLOT).exists()
+    }
+
+    /// Forgets that they were: the node joins another cluster.
+    ///
+    /// # Errors
+    /// If the file cannot be removed.
+    pub fn forget_one_slot(&self) -> io::Result<()> {
+        if self.has_one_slot() { std::fs::remove_file(self.directory.join(ONE_SLOT)) } else { Ok(()) }
+    }
+
+    /// Keeps that they are.
+    ///
+    /// # Errors
+    /// If it cannot be written.
+    pub fn keep_one_slot(&self) -> io::Result<()> {
+        self.replace(ONE_SLOT, b"")
+    }
+
+    fn put(&self, plate: &Plate) -> io::Result<()> {
+        let mut bytes = identity::encode(plate);
+        bytes.extend(crc32fast::hash(&bytes).to_be_bytes());
+        self.replace("node", &bytes)
+    }
+
+    fn replace(&self, name: &str, bytes: &[u8]) -> io::Result<()> {
+        let draft = self.directory.join(format!("{name}.new"));
+        let mut file = File::create(&draft)?;
+        file.write_all(bytes)?;
+        file.sync_all()?;
+        std::fs::rename(&draft, self.directory.join(name))?;
+        File::open(&self.directory)?.sync_all()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn in_which_run_it_joined_is_known_until_it_moves() {
+        let folder = tempfile::tempdir().unwrap();
+        let start = |joins, moves| {
+            let before = Nameplate::read(folder.path()).unwrap().map_or_else(Identity::fresh, |plate| plate.identity);
+            let nameplate = Nameplate::write(folder.path(), Plate { identity: before.next(), members: None }).unwrap();
+            (nameplate.joined_in(joins, moves).unwrap(), nameplate.plate.lock().unwrap().identity.incarnation)
+        };
+        assert_eq!(start(false, false).0, Incarnation(0), "a directory of an earlier release does not say");
+        let (joined, run) = start(true, false);
+        assert_eq!(joined, run);
+        assert_eq!(start(false, false).0, joined);
+        assert_eq!([start(false, true).0, start(false, false).0], [Incarnation(0); 2]);
+    }
+
+    #[test]
+    fn it_reads_back_and_no_changed_bit_is_taken_for_a_name() {
+        let folder = tempfile::tempdir().unwrap();
+        assert_eq!(Nameplate::read(folder.path()).unwrap(), None);
+        let plate = Plate { identity: Identity::fresh(), members: None };
+        let nameplate = Nameplate::write(folder.path(), plate.clone()).unwrap();
+        let next = plate.identity.next();
+        nameplate.change(|plate| plate.identity = next).unwrap();
+        assert_eq!(Nameplate::read(folder.path()).unwrap(), Some(Plate { identity: next, ..plate }));
+        let path = folder.path().join("node");
+        let bytes = std::fs::read(&path).unwrap();
+        for bit in 0..bytes.len() * 8 {
+            let mut flipped = bytes.clone();
+            flipped[bit / 8] ^= 1 << (bit % 8);
+            std::fs::write(&path, flipped).unwrap();
+            assert!(Nameplate::read(folder.path()).is_err(), "bit {bit}");
+        }
+    }
+}

@@ -1,0 +1,108 @@
+//! The scrubs of a node: how far the workers are with their records, and a thread that reads the files below them.
+
+use std::sync::atomic::{AtomicU16, Ordering};
+use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use replica::{PARTITIONS, Settings};
+
+use crate::error::Error;
+use crate::node::Node;
+use crate::storage::engine::EngineError;
+
+/// Of a worker that has read everything, and rests.
+const RESTS: u16 = u16::MAX;
+
+#[derive(Debug)]
+pub(crate) struct Scrubs {
+    /// For each worker, the partition that it reads; partitions are dealt out to workers in turn.
+    workers: Vec<AtomicU16>,
+    reads_files: Mutex<bool>,
+    has_begun: Condvar,
+}
+
+/// Has the files read when a scrub is asked for, and as often and as slowly as a worker reads its records. (At the start
+/// they have just been.)
+pub(crate) fn scrub_files(node: Arc<Node>) -> Result<(), Error> {
+    let Settings { scrub_every_ms, scrub_bytes_per_s, .. } = Settings::default();
+    let mut pace = move |bytes| std::thread::sleep(Duration::from_secs_f64(bytes as f64 / scrub_bytes_per_s as f64));
+    let reading = move || {
+        loop {
+            node.scrubs.rest(Duration::from_millis(scrub_every_ms));
+            match node.disk.scrub(&mut pace) {
+                // The engine has said so, and remembers it.
+                Ok(()) | Err(EngineError::Damaged(_)) => {}
+                Err(why) => tracing::error!("the scrub could not read the files of the records: {why}"),
+            }
+            *node.scrubs.reads_files() = false;
+        }
+    };
+    std::thread::Builder::new().name("scrub".to_owned()).spawn(reading).map(drop).map_err(Error::Thread)
+}
+
+impl Scrubs {
+    pub(crate) fn new(workers: usize) -> Self {
+        let workers = (0..workers).map(|_| AtomicU16::new(0)).collect();
+        Self { workers, reads_files: Mutex::new(false), has_begun: Condvar::new() }
+    }
+
+    fn reads_files(&self) -> MutexGuard<'_, bool> {
+        self.reads_files.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Returns when the files are to be read: after so long, unless somebody asks for it before.
+    fn rest(&self, longest: Duration) {
+        let woken = self.has_begun.wait_timeout_while(self.reads_files(), longest, |reads| !*reads);
+        *woken.unwrap_or_else(PoisonError::into_inner).0 = true;
+    }
+
+    /// A worker reads this partition, or rests.
+    pub(crate) fn note(&self, worker: usize, at: Option<u16>) {
+        if let Some(scrub) = self.workers.get(worker) {
+            scrub.store(at.unwrap_or(RESTS), Ordering::Relaxed);
+        }
+    }
+
+    /// Those that rest are about to begin anew.
+    pub(crate) fn begin(&self) {
+        *self.reads_files() = true;
+        self.has_begun.notify_one();
+        for scrub in &self.workers {
+            // Whoever reads already goes on.
+            let _ = scrub.compare_exchange(RESTS, 0, Ordering::Relaxed, Ordering::Relaxed);
+        }
+    }
+
+    /// How many partitions have been read, of all there are; nothing while nobody reads.
+    pub(crate) fn partitions_read(&self) -> Option<u64> {
+        let at: Vec<u16> = self.workers.iter().map(|scrub| scrub.load(Ordering::Relaxed)).collect();
+        if at.iter().all(|at| *at == RESTS) && !*self.reads_files() {
+            return None;
+        }
+        let workers = at.len();
+        let is_read = |partition: &u16| at.get(usize::from(*partition) % workers).is_some_and(|at| partition < at);
+        Some((0..PARTITIONS).filter(is_read).count() as u64)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Scrubs;
+
+    #[test]
+    fn what_the_workers_have_read_adds_up() {
+        let scrubs = Scrubs::new(2);
+        assert_eq!(scrubs.partitions_read(), Some(0), "a node begins with a scrub");
+        scrubs.note(0, Some(100));
+        scrubs.note(1, Some(7));
+        assert_eq!(scrubs.partitions_read(), Some(50 + 3));
+        scrubs.note(1, None);
+        assert_eq!(scrubs.partitions_read(), Some(50 + 512));
+        scrubs.note(0, None);
+        assert_eq!(scrubs.partitions_read(), None);
+        scrubs.begin();
+        assert_eq!(scrubs.partitions_read(), Some(0));
+        (0..2).for_each(|worker| scrubs.note(worker, None));
+        assert_eq!(scrubs.partitions_read(), Some(1_024), "the files are still being read");
+    }
+}
