@@ -13,8 +13,8 @@
 //! bytes, and whoever reads refuses any other form: what was read is written again and compared. FORMAT.md draws what
 //! travels.
 
-mod item;
-mod lattice;
+pub(crate) mod item;
+pub(crate) mod lattice;
 mod store;
 
 use std::collections::BTreeMap;
@@ -22,11 +22,12 @@ use std::collections::BTreeMap;
 use causal::{ActorBytes, CausalContext, DecodeError, Dot, Hlc, MAX_COUNTER, Reader, Reason};
 use xxhash_rust::xxh3::xxh3_64;
 
+use crate::error::MAX_DEPTH;
+use crate::{Delta, Digest, DotStore, Payload, State};
+
 pub(crate) use item::put_varint;
 pub use item::{ItemBytes, KeyBytes};
 pub use lattice::LatticeBytes;
-
-use crate::{Delta, Digest, DotStore, Payload, State};
 
 const VERSION: u8 = 1;
 const STATE: u8 = 3;
@@ -35,9 +36,6 @@ const LATTICE: u8 = 5;
 const DIGEST: u8 = 6;
 /// A place of an object in records: without a header, which its context has.
 const RECORD: u8 = 7;
-
-/// How deep types that contain themselves may be nested, in memory as well: see [`Boxed`](crate::Boxed).
-pub const MAX_DEPTH: u16 = 100;
 
 /// Which places are asked for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -349,7 +347,10 @@ impl<'a, A: ActorBytes> StoreReader<'a, A> {
     }
 
     /// Reads what is one level deeper.
-    fn deeper<R>(&mut self, read: impl FnOnce(&mut Self) -> Result<R, DecodeError>) -> Result<R, DecodeError> {
+    pub(crate) fn deeper<R>(
+        &mut self,
+        read: impl FnOnce(&mut Self) -> Result<R, DecodeError>,
+    ) -> Result<R, DecodeError> {
         self.depth += 1;
         if self.depth > MAX_DEPTH {
             return Err(self.refuse(Reason::Overflow));

@@ -130,3 +130,6 @@ impl<A> Error<A> {
         }
     }
 }
+
+/// How deep types that contain themselves may be nested, in memory as well: see [`Boxed`](crate::Boxed).
+pub const MAX_DEPTH: u16 = 100;

@@ -1,6 +1,7 @@
 //! What every type is built on: dot stores, the state with its causal context, and edits.
 
 pub(crate) mod edit;
+pub(crate) mod lattice;
 pub(crate) mod replica;
 pub(crate) mod session;
 pub(crate) mod state;

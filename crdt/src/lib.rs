@@ -63,8 +63,7 @@ mod token;
 mod types;
 
 pub use bytes::{
-    ItemBytes, KeyBytes, LatticeBytes, MAX_DEPTH, PayloadBytes, Place, StoreBytes, StoreReader, StoreWriter, Visit,
-    Wanted,
+    ItemBytes, KeyBytes, LatticeBytes, PayloadBytes, Place, StoreBytes, StoreReader, StoreWriter, Visit, Wanted,
 };
 pub use causal;
 pub use causal::Hlc;
@@ -72,8 +71,11 @@ pub use cell::decimal::{Decimal, NotADecimal};
 pub use cell::entry::{Content, Entry};
 pub use cell::rules::{self, reading};
 pub use cell::tally::{Mark, Seen, Tallies, Tally};
+pub use error::MAX_DEPTH;
 pub use error::{Error, Shortage};
 pub use kernel::edit::Edit;
+pub use kernel::lattice::Entries;
+pub use kernel::lattice::Lattice;
 pub use kernel::replica::Replica;
 pub use kernel::state::{Delta, Digest, State};
 pub use kernel::store::{DotMap, DotSet, DotStore, Payload};
@@ -86,7 +88,7 @@ pub use types::document::{Document, Scalar};
 pub use types::expiry::{Deadline, Expiring};
 pub use types::flag::{DwFlag, EwFlag};
 pub use types::hll::Hll;
-pub use types::lattice::{BoundedCounter, Entries, GCounter, GSet, Lattice, Owner, PnCounter};
+pub use types::lattice::{BoundedCounter, GCounter, GSet, Owner, PnCounter};
 pub use types::log::{Cursor, Log};
 pub use types::map::AwMap;
 pub use types::register::{Held, LwwRegister, MaxRegister, MinRegister, MvRegister, Stamped};

@@ -1,12 +1,14 @@
 //! The data types: counters, registers, flags, sets, maps, logs and documents.
 
 pub(crate) mod boxed;
+mod bytes;
 pub(crate) mod counter;
 pub(crate) mod document;
 pub(crate) mod expiry;
 pub(crate) mod flag;
 pub(crate) mod hll;
 pub(crate) mod lattice;
+mod lattice_bytes;
 pub(crate) mod log;
 pub(crate) mod map;
 pub(crate) mod register;

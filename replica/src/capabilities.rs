@@ -7,7 +7,7 @@ use std::borrow::Cow;
 
 use serde::{Deserialize, Serialize};
 
-use crate::cluster::Gossip;
+use crate::cluster::interface::Gossip;
 use crate::message::{Compared, Cursor, KeyState, Message, Ticket};
 use crate::model::place::Place;
 use crate::operation::{Operation, Read, Request, Write};

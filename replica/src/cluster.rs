@@ -5,97 +5,24 @@
 //! never changes who owns what.
 
 mod automatic;
+mod gossip;
+pub(crate) mod interface;
+mod liveness;
+mod metadata;
 mod staging;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::SocketAddr;
 use std::sync::Arc;
 
-use serde::{Deserialize, Serialize};
-
-use crate::cluster_metadata::{Decisions, Undecided};
-use crate::detector::{Detector, Health, Opinion, Swim, Word};
-use crate::digest::hash_of;
+use crate::cluster::interface::{ClusterAction, Gossip};
+use crate::cluster::liveness::Contact;
+use crate::cluster_metadata::Decisions;
+use crate::detector::{Detector, Health, Swim};
 use crate::id::{Actor, ClusterId, Incarnation, NodeId, PartitionId};
 use crate::layout::{LayoutChange, Member, Members, PartitionSet, Presence, View, propose};
-use crate::placement::Plan;
 
-/// How often nodes say that they are there.
-pub const BEAT_MS: u64 = 250;
 /// After how long a silence a node is skipped that others do not hear either.
 pub const SILENCE_MS: u64 = 1_500;
-/// After how long a silence a node is skipped that others hear: its link has failed.
-const LINK_SILENCE_MS: u64 = 2_500;
-
-/// No entry of a member list is ever changed so often.
-const LAST_VERSION: u64 = u64::MAX / 2;
-
-/// Between the membership machines of two nodes.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Gossip {
-    /// I am there.
-    Beat {
-        /// Of my list.
-        digest: u64,
-        /// Have I heard you of late? What you send me is lost otherwise.
-        hears_you: bool,
-    },
-    /// This is my list.
-    List(Box<Members>),
-    /// For the detector.
-    Detector(Vec<u8>),
-    /// What this cluster's nodes have decided, as far as I know.
-    Decided(ClusterId, Box<Decisions>),
-}
-
-impl Gossip {
-    /// Could this be so? Whoever was told of a run of his own that comes after all others could begin no other after
-    /// it.
-    #[must_use]
-    pub fn is_sound(&self) -> bool {
-        match self {
-            Self::List(list) => {
-                let is_sound =
-                    |member: &Member| member.incarnation < Incarnation::LAST && member.version < LAST_VERSION;
-                list.nodes.values().all(is_sound)
-            }
-            _ => true,
-        }
-    }
-}
-
-/// What the membership machine wants done.
-#[derive(Clone, Debug)]
-pub enum ClusterAction {
-    /// Send this to a node.
-    Send(NodeId, Gossip),
-    /// This address belongs to a node of the cluster: keep a connection to it.
-    Connect(NodeId, SocketAddr),
-    /// The picture has changed: hand it to every replica core, and keep the list.
-    View(Arc<View>),
-    /// Somebody knows a later run of this node than this one: it was restored from a copy. Restart the cores
-    /// under this incarnation, once it is on disk.
-    Reincarnate(Incarnation),
-    /// Something was decided, here or elsewhere: keep it, and live by it.
-    Decided(Arc<Decisions>),
-    /// This node has [by itself](Cluster::with_automatic_layouts) committed this plan: for the log.
-    SharedOut(Box<Plan>),
-    /// This node tells that another has taken the place of one that answers here. It was not believed; if the one is
-    /// really gone, it will be.
-    Doubted {
-        /// Who tells it.
-        by: NodeId,
-        /// Who answers.
-        replaced: NodeId,
-    },
-}
-
-/// What is known of the way to another node and back.
-#[derive(Clone, Copy, Debug)]
-struct Contact {
-    heard_at_ms: u64,
-    hears_me: bool,
-}
 
 /// The membership machine.
 #[derive(Debug)]
@@ -190,36 +117,6 @@ impl Cluster {
         Actor { node: self.me, incarnation }
     }
 
-    /// What is decided.
-    #[must_use]
-    pub fn decisions(&self) -> &Decisions {
-        &self.decisions
-    }
-
-    /// Decides something, or that nothing is decided any more, for the whole cluster.
-    ///
-    /// # Errors
-    /// [`Undecided`] if it cannot be.
-    pub fn decide(&mut self, name: &[u8], value: Option<&[u8]>, out: &mut Vec<ClusterAction>) -> Result<(), Undecided> {
-        self.decisions.decide(self.actor(), name, value)?;
-        self.have_decided(out);
-        Ok(())
-    }
-
-    fn have_decided(&self, out: &mut Vec<ClusterAction>) {
-        out.push(ClusterAction::Decided(Arc::new(self.decisions.clone())));
-        for node in self.view.alive.iter().filter(|node| **node != self.me) {
-            self.tell_decisions(*node, out);
-        }
-    }
-
-    fn tell_decisions(&self, to: NodeId, out: &mut Vec<ClusterAction>) {
-        if !self.decisions.is_empty() {
-            let decided = Gossip::Decided(self.members.cluster, Box::new(self.decisions.clone()));
-            out.push(ClusterAction::Send(to, decided));
-        }
-    }
-
     /// Tells apart what nodes know of the cluster.
     #[must_use]
     pub fn digest(&self) -> u64 {
@@ -246,149 +143,6 @@ impl Cluster {
         }
     }
 
-    /// There is a connection to a node now, which perhaps has never heard of this one.
-    pub fn linked(&mut self, node: NodeId, now_ms: u64, out: &mut Vec<ClusterAction>) {
-        out.push(ClusterAction::Send(node, self.beat(node, now_ms)));
-        out.push(ClusterAction::Send(node, Gossip::List(Box::new(self.members.clone()))));
-    }
-
-    /// A node was heard, by whatever message.
-    pub fn heard(&mut self, from: NodeId, now_ms: u64, out: &mut Vec<ClusterAction>) {
-        let before = self.contacts.get(&from).copied();
-        let hears_me = before.is_some_and(|contact| contact.hears_me);
-        self.contacts.insert(from, Contact { heard_at_ms: now_ms, hears_me });
-        if before.is_none_or(|contact| !self.is_heard(from, contact, now_ms)) {
-            // It waits for that word to count this node.
-            out.push(ClusterAction::Send(from, self.beat(from, now_ms)));
-        }
-        // One that does not count any more is told when it says that its list is another one, and not at every word of
-        // it.
-        let counts = || self.members.current().any(|(node, _)| *node == from);
-        if before.is_none() || (hears_me && !self.view.alive.contains(&from) && counts()) {
-            out.push(ClusterAction::Send(from, Gossip::List(Box::new(self.members.clone()))));
-            self.publish(now_ms, out);
-        }
-    }
-
-    /// The connection to a node is gone, or the one from it.
-    pub fn lost(&mut self, node: NodeId, now_ms: u64, out: &mut Vec<ClusterAction>) {
-        self.contacts.remove(&node);
-        self.publish(now_ms, out);
-    }
-
-    /// Gossip has come in.
-    pub fn receive(&mut self, from: NodeId, gossip: Gossip, now_ms: u64, out: &mut Vec<ClusterAction>) {
-        if !gossip.is_sound() {
-            return;
-        }
-        self.heard(from, now_ms, out);
-        match gossip {
-            Gossip::Beat { digest, hears_you } => {
-                // That a node is not heard which did not speak says nothing of the way to others.
-                let counts = hears_you || !self.health.is_bad(now_ms);
-                let contact = self.contacts.get_mut(&from).filter(|contact| contact.hears_me != hears_you && counts);
-                if let Some(contact) = contact {
-                    contact.hears_me = hears_you;
-                    self.publish(now_ms, out);
-                }
-                if digest != self.digest() {
-                    out.push(ClusterAction::Send(from, Gossip::List(Box::new(self.members.clone()))));
-                    self.tell_decisions(from, out);
-                }
-            }
-            Gossip::List(mut list) => {
-                // Whoever is told of a later run of its own steps past that: nobody else may take the room for it.
-                let leaves_room =
-                    |it: &Member| it.incarnation.0 < Incarnation::LAST.0 / 2 && it.version < LAST_VERSION / 2;
-                list.nodes.retain(|node, member| *node == from || leaves_room(member));
-                if let Some(replaced) = self.drop_usurpers(from, &mut list) {
-                    out.push(ClusterAction::Doubted { by: from, replaced });
-                }
-                self.merge(*list, now_ms, out);
-            }
-            Gossip::Detector(word) => self.detect(out, |detector, out| detector.hear(&word, now_ms, out)),
-            Gossip::Decided(cluster, decisions) => {
-                if self.members.cluster.may_meet(cluster) && self.decisions.merge(&decisions) {
-                    self.have_decided(out);
-                }
-            }
-        }
-    }
-
-    /// Takes out whoever says that he has taken the place of a node that is heard here; says of which one. If another member
-    /// has believed him, so does this one: all have to come to one list. (The story: anybody who reached the peer port had
-    /// only to say so, and healthy nodes were sent away one after the other.)
-    fn drop_usurpers(&self, from: NodeId, list: &mut Members) -> Option<NodeId> {
-        let mut doubted = None;
-        let is_member = self.members.current().any(|(node, _)| *node == from);
-        list.nodes.retain(|node, member| {
-            let known = self.members.nodes.get(node).map(|known| &known.replaces);
-            let is_news = |replaced: &&NodeId| !known.is_some_and(|known| known.contains(*replaced));
-            let is_heard = |replaced: &&NodeId| *replaced != node && self.view.alive.contains(*replaced);
-            let replaced = member.replaces.iter().filter(is_news).find(is_heard);
-            let replaced = replaced.filter(|_| *node == from || !is_member);
-            doubted = doubted.or(replaced.copied());
-            replaced.is_none()
-        });
-        doubted
-    }
-
-    fn detect(&mut self, out: &mut Vec<ClusterAction>, work: impl FnOnce(&mut dyn Detector, &mut Vec<Word>)) {
-        let mut words = Vec::new();
-        work(self.detector.as_mut(), &mut words);
-        out.extend(words.into_iter().map(|(to, word)| ClusterAction::Send(to, Gossip::Detector(word))));
-    }
-
-    /// Was the node heard of late? Longer silences are borne of one that others hear, and by a node that runs badly
-    /// itself.
-    fn is_heard(&self, node: NodeId, contact: Contact, now_ms: u64) -> bool {
-        let usual_ms = match self.detector.opinion(node) {
-            Opinion::Alive => LINK_SILENCE_MS,
-            Opinion::Doubtful | Opinion::Down => SILENCE_MS,
-        };
-        now_ms.saturating_sub(contact.heard_at_ms) < usual_ms * self.health.stretch_percent() / 100
-    }
-
-    fn merge(&mut self, list: Members, now_ms: u64, out: &mut Vec<ClusterAction>) {
-        if !self.members.cluster.may_meet(list.cluster) {
-            return;
-        }
-        let own = self.members.nodes.get(&self.me).cloned();
-        let theirs_of_me = list.nodes.get(&self.me).map(|member| (member.incarnation, member.peer_address));
-        // A node with an old copy of its disk does not know of all.
-        let replaced = list.nodes.get(&self.me).map(|member| member.replaces.clone()).unwrap_or_default();
-        let mut changed = self.members.merge(&list);
-        if let Some(mut own) = own {
-            // The same run at another address is that of a copy. The address then tells where the two go on.
-            let is_not_mine = |(run, address): &(Incarnation, SocketAddr)| {
-                *run > own.incarnation || (*run == own.incarnation && *address != own.peer_address)
-            };
-            if let Some((later, _)) = theirs_of_me.filter(is_not_mine) {
-                // At every meeting another step: two addresses that give the same once do not give it again.
-                let chance = hash_of(format!("{} {}", own.peer_address, later.0).as_bytes());
-                own.incarnation = later.next(0, chance);
-                out.push(ClusterAction::Reincarnate(own.incarnation));
-            }
-            own.replaces.extend(replaced);
-            own.replaces.extend(self.members.before_at(self.me, own.peer_address, self.joined_in));
-            // Whoever has this address from now on, has it after this node.
-            self.joined_in = self.joined_in.min(own.incarnation);
-            let known = self.members.nodes.get(&self.me).map_or(0, |member| member.version);
-            if self.members.nodes.get(&self.me) != Some(&own) {
-                own.version = own.version.max(known) + 1;
-                self.members.nodes.insert(self.me, own);
-                changed = true;
-            }
-        }
-        if changed {
-            self.changed = true;
-            self.connect(out);
-            self.publish(now_ms, out);
-            self.tell_all(out);
-            self.share_out(now_ms, out);
-        }
-    }
-
     /// This node holds everything of a partition, or nothing of it any more.
     pub fn set_filled(&mut self, partitions: &[PartitionId], to: Presence, now_ms: u64, out: &mut Vec<ClusterAction>) {
         let Some(own) = self.members.nodes.get_mut(&self.me) else { return };
@@ -404,26 +158,6 @@ impl Cluster {
             self.publish(now_ms, out);
             self.tell_all(out);
         }
-    }
-
-    /// Every [`BEAT_MS`].
-    pub fn tick(&mut self, now_ms: u64, out: &mut Vec<ClusterAction>) {
-        let deaf_ms = self.health.tick(now_ms);
-        for contact in self.contacts.values_mut() {
-            contact.heard_at_ms = (contact.heard_at_ms + deaf_ms).min(now_ms);
-        }
-        let stretch_percent = self.health.stretch_percent();
-        self.detect(out, |detector, out| detector.tick(now_ms, stretch_percent, out));
-        self.publish(now_ms, out);
-        self.share_out(now_ms, out);
-        for (node, _) in self.members.current().filter(|(node, _)| **node != self.me) {
-            out.push(ClusterAction::Send(*node, self.beat(*node, now_ms)));
-        }
-    }
-
-    fn beat(&self, to: NodeId, now_ms: u64) -> Gossip {
-        let hears_you = self.contacts.get(&to).is_some_and(|contact| self.is_heard(to, *contact, now_ms));
-        Gossip::Beat { digest: self.digest(), hears_you }
     }
 
     fn connect(&self, out: &mut Vec<ClusterAction>) {
@@ -481,25 +215,10 @@ impl Cluster {
     }
 }
 
-impl Member {
-    /// What a starting node says of itself.
-    #[must_use]
-    pub fn starting(
-        name: String,
-        peer: SocketAddr,
-        client: SocketAddr,
-        incarnation: Incarnation,
-        filled: PartitionSet,
-    ) -> Self {
-        let replaces = BTreeSet::new();
-        let lost = PartitionSet::none();
-        Self { name, peer_address: peer, client_address: client, incarnation, version: 1, filled, lost, replaces }
-    }
-}
-
 #[cfg(test)]
 mod tests {
-    use super::{Cluster, ClusterAction, Gossip, SILENCE_MS};
+    use super::{Cluster, SILENCE_MS};
+    use crate::cluster::interface::{ClusterAction, Gossip};
     use crate::id::{Incarnation, NodeId};
     use crate::layout::{LayoutChange, Member, Members, PartitionSet};
     use crate::placement::Role;

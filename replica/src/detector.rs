@@ -11,6 +11,7 @@ mod swim;
 use std::fmt::Debug;
 
 use crate::id::{Incarnation, NodeId};
+
 pub(crate) use health::Health;
 pub use swim::Swim;
 
@@ -45,3 +46,6 @@ pub trait Detector: Debug + Send {
 
 /// How far an observer in bad health stretches its patience, at most.
 pub const MAX_STRETCH_PERCENT: u64 = 300;
+
+/// How often nodes say that they are there.
+pub const BEAT_MS: u64 = 250;

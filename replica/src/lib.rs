@@ -45,6 +45,7 @@ mod coverage;
 mod detector;
 mod digest;
 mod duplicate_id;
+mod error;
 mod hash_tree;
 mod id;
 mod layout;
@@ -67,7 +68,8 @@ pub use sim as world;
 
 pub use application::{Application, Ask, Next, Service, Step};
 pub use capabilities::Capabilities;
-pub use cluster::{BEAT_MS, Cluster, ClusterAction, Gossip, SILENCE_MS};
+pub use cluster::interface::{ClusterAction, Gossip};
+pub use cluster::{Cluster, SILENCE_MS};
 pub use cluster_metadata::{
     Decisions, MAX_DECISION_BYTES, MAX_DECISION_NAME_BYTES, MAX_DECISIONS, MAX_DECISIONS_BYTES, Undecided,
 };
@@ -77,8 +79,10 @@ pub use core::{
     Settings, Standing, TICK_MS, Weight,
 };
 pub use coverage::Sweep;
+pub use detector::BEAT_MS;
 pub use detector::{Detector, MAX_STRETCH_PERCENT, Opinion, Swim, Word};
 pub use duplicate_id::{Callers, Objection, REFUSED_MS};
+pub use error::{DAMAGED, StoreError};
 pub use hash_tree::{FANOUT, HashTree, LEAVES};
 pub use id::{Actor, Cell, ClusterId, Dot, Entry, Incarnation, NodeId, PARTITIONS, PartitionId, SLOTS, Seen};
 pub use layout::{
@@ -100,4 +104,4 @@ pub use placement::{MAX_CAPACITY, MAX_ZONE_BYTES, Move, Owners, Plan, Role, plan
 pub use quorum::{Holder, Medium, Part, Quorum, QuorumKind, Receipt};
 pub use record::{CellState, KeyHash, NEVER};
 pub use residual::Residual;
-pub use store::{Batch, BatchSeq, DAMAGED, MemoryStore, Store, StoreError, Visit, merge_scan, prefix_end};
+pub use store::{Batch, BatchSeq, MemoryStore, Store, Visit, merge_scan, prefix_end};

@@ -1,6 +1,6 @@
 //! What replicas say to each other. One enum, versioned as a whole by the handshake of the shell.
 
-mod claims;
+pub(crate) mod claims;
 
 use crdt::Content;
 use serde::{Deserialize, Serialize};

@@ -7,12 +7,12 @@ use crdt::{Decimal, reading};
 use serde::{Deserialize, Serialize};
 
 use crate::context::Context;
+use crate::error::StoreError;
 use crate::id::{Dot, NodeId, PartitionId, Seen};
 use crate::model::place::{CellId, CellKind, Counts};
-use crate::partition::CELL_BYTES;
 use crate::quorum::{Part, Quorum, Receipt};
 use crate::record::{CellState, KeyHash};
-use crate::store::{StoreError, prefix_end};
+use crate::store::prefix_end;
 
 /// A request for one key (or, where the operation has none, for one partition).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -555,3 +555,10 @@ impl From<StoreError> for Failure {
         Failure::Store(error)
     }
 }
+
+/// A client's request, as the shell knows it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct RequestId(pub u64);
+
+/// What a cell is charged beside its name and values.
+pub(crate) const CELL_BYTES: usize = 32;

@@ -23,10 +23,10 @@ use crdt::{Content, Decimal, Hlc, Mark, Tally};
 use smallvec::SmallVec;
 
 use crate::context::{self, Context, MAX_RUN_EVENTS};
+use crate::error::StoreError;
 use crate::id::{Actor, Cell, Dot, Entry, NodeId, Seen};
 use crate::record::CellState;
 use crate::residual::Residual;
-use crate::store::StoreError;
 
 /// The first moment of 2025, as a hybrid clock reading.
 const EPOCH: u64 = 1_735_689_600_000 << 16;
@@ -473,7 +473,7 @@ mod tests {
             Entry { at, content: Content::Value { bytes: b"abc".to_vec(), seen: Vec::new() } },
         );
         let record = crate::record::KeyRecord {
-            digest: crate::digest::of_cell(&crate::model::place::CellId::value(), &live),
+            digest: crate::model::place::of_cell(&crate::model::place::CellId::value(), &live),
             value: CellState { live, residual: crate::Residual::default() },
             ..crate::record::KeyRecord::default()
         };

@@ -17,7 +17,7 @@ mod damaged;
 mod expiry;
 mod expiry_index;
 mod increment;
-mod inspect;
+pub(crate) mod inspect;
 mod keys;
 mod lag;
 mod log;
@@ -44,7 +44,6 @@ pub(crate) use inspect::KeyView;
 pub use keys::{Keys, Start, VisitCell};
 pub(crate) use merge::Joined;
 pub use merge::MergeNote;
-pub(crate) use meter::CELL_BYTES;
 pub use noted::{Noted, WriteNote};
 pub(crate) use rank_index::Budget;
 pub(crate) use sync::Backlog;
@@ -56,7 +55,9 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use crate::context::Context;
+use crate::error::StoreError;
 use crate::id::{Actor, Dot, Incarnation, NodeId, PartitionId};
+use crate::message::claims::Roster;
 use crate::message::{ClockNote, LastEvent};
 use crate::model::place::Place;
 use crate::pack::{Names, key};
@@ -72,7 +73,7 @@ use crate::partition::stream::Inbound;
 use crate::partition::verify::Sums;
 use crate::partition::write_elision::Shown;
 use crate::record::{self, DotTable, Meta};
-use crate::store::{BatchSeq, Store, StoreError, Txn};
+use crate::store::{BatchSeq, Store, Txn};
 
 pub(crate) use verify::NO_QUESTION;
 
@@ -113,31 +114,6 @@ pub(crate) struct Picture {
     pub(crate) is_replica: bool,
     /// Who there is.
     pub(crate) roster: Arc<Roster>,
-}
-
-/// Who there is in the cluster, as far as is known here.
-#[derive(Debug, Default)]
-pub(crate) struct Roster {
-    /// Every node that counts, this one among them, with its run.
-    pub(crate) runs: BTreeMap<NodeId, Incarnation>,
-    /// Those that were replaced or removed.
-    pub(crate) gone: BTreeMap<NodeId, Gone>,
-}
-
-/// A node that does not count any more.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Gone {
-    /// Its last run, as far as its last word in the member list says.
-    pub(crate) run: Incarnation,
-    /// Has another taken its place? Then it does not come back. One that was removed may, by a layout of its own side.
-    pub(crate) is_replaced: bool,
-}
-
-impl Roster {
-    /// Has the actor started again, or gone for good? Then nothing is taken from it directly any more.
-    pub(crate) fn has_fenced(&self, actor: &Actor) -> bool {
-        self.gone.contains_key(&actor.node) || self.runs.get(&actor.node).is_some_and(|run| *run > actor.incarnation)
-    }
 }
 
 #[derive(Debug)]

@@ -21,10 +21,10 @@ use serde::{Deserialize as De, Serialize, Serialize as Ser};
 
 use crate::context::Context;
 use crate::digest::hash_of;
+use crate::error::{DAMAGED, StoreError};
 use crate::id::{Cell, Dot, Entry, PartitionId};
 use crate::model::place::{CellId, CellKind, Counts};
 use crate::residual::Residual;
-use crate::store::{DAMAGED, StoreError};
 
 pub(crate) const VERSION: u8 = 5;
 

@@ -2,15 +2,12 @@
 
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
-use std::fmt;
 use std::ops::{Bound, ControlFlow};
 
 use serde::{Deserialize, Serialize};
 
+use crate::error::StoreError;
 use crate::record;
-
-/// What a store gives in the place of a record that is there, or may be, and cannot be read: other owners may have it.
-pub const DAMAGED: &[u8] = &[0];
 
 /// An ordered map of byte strings. What a finished event has written is visible at once; that it is on disk is
 /// said later, by [`Event::Flushed`](crate::Event::Flushed).
@@ -37,18 +34,6 @@ pub trait Store {
 
 /// Called with each record of a scan.
 pub type Visit<'a> = dyn FnMut(&[u8], &[u8]) -> ControlFlow<()> + 'a;
-
-/// The store could not do what was asked; the text says what and with which file.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct StoreError(pub String);
-
-impl fmt::Display for StoreError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "the store failed: {}", self.0)
-    }
-}
-
-impl std::error::Error for StoreError {}
 
 /// The number of a batch of one core: batches are flushed in this order.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]

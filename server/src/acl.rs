@@ -5,6 +5,7 @@
 //! (by its [`Rights`]). Where a command is carried out at another node (scripts, transactions), the rights travel along
 //! as text, for that node's users are others.
 
+mod access;
 mod catalog;
 mod commands;
 mod file;
@@ -18,11 +19,11 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError, RwLock};
 
+pub(crate) use access::Access;
+pub(crate) use access::{Denied, Wanted};
 pub(crate) use catalog::{CATEGORIES, Catalog, CommandId};
 pub(crate) use log::{AclLog, Occasion};
 pub use rights::Rights;
-pub(crate) use rights::{Denied, Wanted};
-pub(crate) use selector::Access;
 pub(crate) use user::Definition;
 pub use user::User;
 
@@ -48,11 +49,8 @@ pub struct Acl {
 }
 
 impl Acl {
-    /// As the flags say: the user `default` with `--requirepass`, if there is one, and what `--aclfile` has.
-    ///
-    /// # Errors
-    /// [`Error::Acl`] with the line of the file; [`Error::Setting`] if it lets everybody in though a password is given.
-    pub fn new(options: &ServeOptions) -> Result<Self, Error> {
+    /// Loads the users. The command catalog must be installed.
+    pub(crate) fn open(options: &ServeOptions) -> Result<Self, Error> {
         let mut definition = Definition::of_everybody();
         if let Some(password) = &options.requirepass {
             definition.set_password(password.as_bytes());

@@ -9,7 +9,8 @@ pub mod configuration {
 }
 
 pub mod connection {
-    pub use crate::runtime::connection::{Outbox, SlotId, accept};
+    pub use crate::runtime::connection::accept;
+    pub use crate::runtime::outbox::{Outbox, SlotId};
 }
 
 pub mod crowd {
@@ -25,7 +26,8 @@ pub mod demo {
 }
 
 pub mod disk {
-    pub use crate::storage::disk::{Disk, DiskView, Durability, OnProgress, Piece, Progress};
+    pub use crate::storage::disk::{Disk, Durability, OnProgress, Progress};
+    pub use crate::storage::disk::{DiskView, Piece};
 }
 
 pub mod drain {
@@ -52,7 +54,8 @@ pub mod functions {
 }
 
 pub mod gather {
-    pub use crate::runtime::gather::{Begun, Finish, Gather, Step, Wait};
+    pub use crate::request::step::{Finish, Step, Wait};
+    pub use crate::runtime::worker::gather::{Begun, Gather};
 }
 
 pub mod geo {
@@ -92,7 +95,8 @@ pub mod nameplate {
 }
 
 pub mod notifications {
-    pub use crate::clients::notifications::{Flags, Notifications, event};
+    pub use crate::clients::notifications::{Notifications, event};
+    pub use crate::config::notify_flags::Flags;
 }
 
 pub mod pause {
@@ -104,7 +108,8 @@ pub mod place {
 }
 
 pub mod procedures {
-    pub use crate::command::procedures::{Call, Commands, Conditions, said};
+    pub use crate::command::procedures::Commands;
+    pub use crate::request::call::{Call, Conditions, said};
 }
 
 pub mod pubsub {
@@ -112,7 +117,7 @@ pub mod pubsub {
 }
 
 pub mod recovery {
-    pub use crate::serve::recovery::WhenDamaged;
+    pub use crate::config::WhenDamaged;
 }
 
 pub mod scripts {
@@ -124,7 +129,8 @@ pub mod seen {
 }
 
 pub mod session {
-    pub use crate::request::session::{Coverage, Events, LastWrite, Quorums, Replies, Session, Transaction, Watched};
+    pub use crate::keyspace::quorums::Quorums;
+    pub use crate::request::session::{Coverage, Events, LastWrite, Replies, Session, Transaction, Watched};
 }
 
 pub mod signals {
@@ -168,5 +174,6 @@ pub mod waiting {
 }
 
 pub mod worker {
-    pub use crate::runtime::worker::{FromPeer, ToWorker, Worker, WorkerRef, worker_of};
+    pub use crate::node::mailbox::{FromPeer, ToWorker, worker_of};
+    pub use crate::runtime::worker::{Worker, WorkerRef};
 }

@@ -1,10 +1,11 @@
 //! What an operator chooses: flags at the start, and `CONFIG GET`/`SET` while the node runs.
 
+pub mod notify_flags;
 pub mod sources;
 
 use std::ffi::OsStr;
 use std::fmt::{Display, Formatter};
-use std::net::{SocketAddr, ToSocketAddrs as _};
+use std::net::SocketAddr;
 use std::ops::RangeInclusive;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -12,12 +13,11 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use clap::builder::{NonEmptyStringValueParser, StringValueParser, TypedValueParser};
 use clap::{Args, ValueEnum};
 
-use crate::clients::notifications::Flags;
+use crate::config::notify_flags::Flags;
 use crate::config::sources::InForce;
-use crate::net::address::Place;
+use crate::net::address::{Place, resolved};
 use crate::net::tls::TlsOptions;
 use crate::os::logging::{self, LogFormat};
-use crate::serve::recovery::WhenDamaged;
 use crate::storage::disk::Durability;
 use crate::storage::engine::EngineKind;
 
@@ -57,24 +57,6 @@ pub enum Placement {
     Automatic,
     /// Operators: the first node begins with a layout, and whoever joins bears nothing before the next is committed.
     Planned,
-}
-
-/// `HOST:PORT`, or a port on this machine. Of a name, the first IPv4 address is taken, or else the first address.
-///
-/// # Errors
-/// What is wrong with it.
-pub(crate) fn resolved(place: &str) -> Result<SocketAddr, String> {
-    let place = &*crate::net::address::with_host(place);
-    let no_address = match place.parse() {
-        Ok(address) => return Ok(address),
-        Err(why) if Place::with_port(place).is_err() => {
-            return Err(format!("{why}: it takes a host and a port, as in 127.0.0.1:6379"));
-        }
-        Err(why) => format!("{why}, and no name that is known here"),
-    };
-    let addresses: Vec<SocketAddr> = place.to_socket_addrs().map_err(|_| no_address.clone())?.collect();
-    let by_ipv4 = addresses.iter().find(|address| address.is_ipv4());
-    by_ipv4.or(addresses.first()).copied().ok_or(no_address)
 }
 
 /// Checks the name of a node or zone, which appears in logs, tables, headers and `INFO`.
@@ -508,4 +490,18 @@ impl Config {
             &self.stream_latency_ms,
         ]
     }
+}
+
+/// What to do about damaged records.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
+pub enum WhenDamaged {
+    /// Set them aside. What other members hold comes from them; of the rest, whatever can be read is kept, and the loss
+    /// is named.
+    #[default]
+    Recover,
+    /// Set them aside and keep all that can be read of them, whatever others hold: for when the others are gone for
+    /// good.
+    Repair,
+    /// Leave them as they are, and do not start.
+    Refuse,
 }

@@ -1,10 +1,8 @@
 //! Why a node cannot start or go on.
 
 use std::net::SocketAddr;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::{fmt, io};
-
-use crate::storage::engine::EngineError;
 
 /// What went wrong, with what, and what to do.
 #[derive(Debug)]
@@ -127,18 +125,6 @@ pub enum Error {
         /// What is wrong with it.
         why: String,
     },
-}
-
-impl Error {
-    /// What an engine said of the records there.
-    pub(crate) fn of_records(path: &Path, error: EngineError) -> Self {
-        let path = path.to_owned();
-        match error {
-            EngineError::Damaged(why) => Error::DamagedData { path, why },
-            EngineError::Full(why) => Error::Full { path, why },
-            EngineError::Failed(why) => Error::Records { path, why },
-        }
-    }
 }
 
 impl fmt::Display for Error {

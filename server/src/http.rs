@@ -41,8 +41,8 @@ use crate::http::concurrency_limit::Turns;
 use crate::net::tls::{Duplex, HANDSHAKE_TIME};
 use crate::node::Node;
 use crate::node::drain::{Drain, Stage};
+use crate::node::ready::{wait_for_contact, wait_for_decisions};
 use crate::os::file_limit;
-use crate::serve::network::{wait_for_contact, wait_for_decisions};
 
 /// How many connections there are at once; further ones wait to be accepted.
 const CONNECTIONS: usize = 1_024;

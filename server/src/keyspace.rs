@@ -6,6 +6,7 @@ pub mod dump;
 pub mod functions;
 pub mod geo;
 pub mod merge_report;
+pub mod quorums;
 pub mod scripts;
 pub mod slots;
 pub mod stream;

@@ -2,21 +2,24 @@
 
 pub(crate) mod budget;
 pub mod drain;
+pub mod faults;
 pub(crate) mod holdings;
+pub mod mailbox;
+mod notify;
+pub(crate) mod publish;
+pub(crate) mod ready;
 
 use std::fs::File;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError, RwLock};
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::time::Instant;
 
 use replica::{
     Cluster, ClusterAction, Decisions, Event, Gossip, Incarnation, MergeReport, NodeId, PartitionId, Procedures,
     Scales, View,
 };
-use tokio::runtime::Runtime;
 use tokio::sync::mpsc::UnboundedSender;
-use tokio::sync::oneshot;
 
 use crate::acl::Acl;
 use crate::clients::Clients;
@@ -39,10 +42,8 @@ use crate::keyspace::token::Seals;
 use crate::net::tls::Certificates;
 use crate::node::drain::Drain;
 use crate::node::holdings::Holdings;
-use crate::os::signals::Signals;
-use crate::os::systemd;
+use crate::node::mailbox::ToWorker;
 use crate::peer::{PeerFrame, Peers};
-use crate::runtime::worker::ToWorker;
 use crate::storage::disk::{self, Disk};
 use crate::storage::engine::EngineError;
 use crate::storage::identity::{self, DECISIONS, IDENTITY, Identity, MEMBERS};
@@ -52,17 +53,7 @@ use crate::telemetry::latency::Latencies;
 use crate::telemetry::slow_log::SlowLog;
 use crate::telemetry::stats::Stats;
 
-/// Milliseconds since 1970, as this machine believes.
-#[must_use]
-pub fn wall_ms() -> u64 {
-    wall().as_millis() as u64
-}
-
-/// The same, exactly.
-#[must_use]
-pub fn wall() -> Duration {
-    SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default()
-}
+pub use crate::os::clock::{wall, wall_ms};
 
 /// What the threads of a node share.
 pub struct Node {
@@ -378,29 +369,5 @@ impl Node {
             let channel = [merge_report::CHANNEL, b":", &report.note.key].concat();
             self.pubsub.publish(Topic::Channel, &channel, payload.as_bytes());
         }
-    }
-
-    /// Returns when the node has been asked to end, by a signal or by SHUTDOWN, and has done so: what was under way is
-    /// answered, if that took no longer than `--drain-ms` and no second signal came, and what was answered is on disk.
-    pub fn wait_for_end(self: &Arc<Self>, (runtime, mut signals): (Runtime, Signals)) {
-        runtime.block_on(async {
-            tokio::select! {
-                () = signals.next() => {}
-                () = self.stop.notified() => {}
-            }
-            systemd::stopping(self.options.drain_ms);
-            tokio::select! {
-                () = drain::run(self) => {}
-                () = signals.next() => {}
-            }
-            for worker in 0..self.workers() {
-                let (done, handed_over) = oneshot::channel();
-                self.tell(worker, ToWorker::HandOver(done));
-                // A worker ends only with the process.
-                let _ = handed_over.await;
-            }
-        });
-        // It comes behind everything that waits to be written, and is synced.
-        self.keep_members();
     }
 }

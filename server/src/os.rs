@@ -1,7 +1,9 @@
 //! Operating system services: signals, systemd, file limits, private files, the clock and logging.
 
+pub mod clock;
 pub(crate) mod file_limit;
 pub(crate) mod files;
 pub mod logging;
+pub(crate) mod memory;
 pub mod signals;
 pub mod systemd;

@@ -10,29 +10,27 @@ pub(crate) mod handshake;
 pub(crate) mod lane;
 pub(crate) mod sequence;
 pub(crate) mod transit;
+mod warnings;
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
-use std::io::ErrorKind;
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError, RwLock};
+use std::sync::{Mutex, PoisonError, RwLock};
 use std::time::Duration;
 
-use replica::{Callers, NodeId, REFUSED_MS, SILENCE_MS, Standing};
+use replica::{Callers, NodeId, REFUSED_MS, SILENCE_MS};
 use socket2::{SockRef, TcpKeepalive};
 use tokio::net::TcpStream;
 use tokio::sync::Semaphore;
 use tokio::sync::mpsc::UnboundedSender;
-use tokio::time::{Instant, sleep};
 
-use crate::node::Node;
 use crate::os::file_limit;
 use crate::peer::after_send::Afterwards;
 use crate::peer::fault::Faults;
 use crate::peer::frame::{FRAME_BYTES, encode};
 use crate::peer::lane::LaneSender;
-use crate::runtime::listen;
+use crate::peer::warnings::Complaints;
 
 pub use counters::Counters;
 pub use credit::Owed;
@@ -40,6 +38,9 @@ pub use frame::PeerFrame;
 pub use handshake::{Hello, Reply, Versions, Welcome};
 pub use lane::Lane;
 pub use replica::Capabilities;
+
+#[doc(hidden)]
+pub use crate::node::faults::set_faults;
 
 /// What is passed on to another node and is no longer than this arrives in order; beyond it, what was sent later may
 /// overtake it, or it what was sent before.
@@ -108,7 +109,7 @@ pub struct Peers {
     pub(crate) afterwards: Afterwards,
     callers: Mutex<Callers>,
     wanted: UnboundedSender<(NodeId, SocketAddr)>,
-    faults: RwLock<Faults>,
+    pub(crate) faults: RwLock<Faults>,
     faults_set: Mutex<HashMap<u64, usize>>,
     chance: AtomicU64,
     /// Has this node dialled itself, by another address than its own, and not noticed yet?
@@ -120,25 +121,6 @@ pub struct Peers {
     pub(crate) complaints_of_strangers: Complaints,
     /// Connections of nodes that are no members.
     pub(crate) guests: Semaphore,
-}
-
-/// What was said in the log of late, and is not said again for a while.
-#[derive(Debug, Default)]
-pub(crate) struct Complaints(Mutex<HashMap<String, Instant>>);
-
-impl Complaints {
-    /// So many are said in that time, and no more: strangers choose what is complained of.
-    const MOST: usize = 256;
-
-    pub(crate) fn is_news(&self, what: &str) -> bool {
-        let mut said = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        said.retain(|_, at| at.elapsed() < SAY_AGAIN_TIME);
-        let is_news = !said.contains_key(what) && said.len() < Self::MOST;
-        if is_news {
-            said.insert(what.to_owned(), Instant::now());
-        }
-        is_news
-    }
 }
 
 impl Peers {
@@ -157,83 +139,7 @@ impl Peers {
             objectors: Mutex::default(),
             complaints: Complaints::default(),
             complaints_of_strangers: Complaints::default(),
-            guests: Semaphore::new(file_limit::for_others(listen::GUESTS)),
-        }
-    }
-
-    /// What a worker keeps for owners that do not answer, and what it kept before.
-    pub(crate) fn note_standing(&self, before_bytes: u64, now: Standing) {
-        self.counters.stands_in(before_bytes, now.bytes);
-        self.counters.refused_to_stand_in(now.refused);
-        let what = "this node keeps as much as it may for owners that do not answer (stand-in-bytes), and takes no more: \
-                    what is written for them meanwhile has fewer copies until they are back";
-        if now.refused > 0 && self.complaints.is_news(what) {
-            tracing::warn!("{what}");
-        }
-    }
-
-    /// A connection of a member, or of a node that is none, has ended by itself. What was sent that cannot be is counted,
-    /// and so is silence.
-    pub(crate) fn note_end(&self, what: &str, member: Option<&str>, why: &std::io::Error) {
-        let name = member.unwrap_or("a node that is no member");
-        let why = match why.kind() {
-            ErrorKind::InvalidData => {
-                self.counters.broken();
-                why.to_string()
-            }
-            ErrorKind::TimedOut => {
-                self.counters.silent();
-                // The system gives one up earlier on which nothing is acknowledged.
-                let silent = if why.raw_os_error().is_some() { VANISHED_TIME } else { SILENT_TIME };
-                format!("nothing has come on it for {} s", silent.as_secs())
-            }
-            ErrorKind::PermissionDenied => {
-                self.counters.refused();
-                why.to_string()
-            }
-            _ => return tracing::debug!("the {what} {name} ended: {why}"),
-        };
-        let said = format!("the {what} {name} ended: {why}");
-        // Strangers choose their ids and what they send: by those they could fill the log.
-        let is_news = match member {
-            Some(_) => self.complaints.is_news(&said),
-            None => self.complaints_of_strangers.is_news(name),
-        };
-        if is_news {
-            tracing::warn!("{said}");
-        }
-    }
-
-    /// Somebody says that a node which answers has been replaced.
-    pub(crate) fn note_usurper(&self, by: &str, replaced: &str) {
-        self.counters.claimed();
-        if self.complaints_of_strangers.is_news(&format!("the place of {replaced}")) {
-            tracing::warn!(
-                "{by} says that another node has taken the place of {replaced}, which answers: not believed"
-            );
-        }
-    }
-
-    /// A member speaks of a run that nobody has come to.
-    pub(crate) fn note_disbelief(&self, member: &str) {
-        self.counters.claimed();
-        let said = format!(
-            "{member} speaks of events of a run that no member has told of, and that is dated many hours ahead: a clock is wrong, or that is not true; nothing of it was taken"
-        );
-        if self.complaints.is_news(&said) {
-            tracing::warn!("{said}");
-        }
-    }
-
-    /// A member writes under dates so far ahead of this machine's clock.
-    pub(crate) fn note_clock(&self, member: &str, ahead_ms: u64) {
-        // Each worker finds it out by itself.
-        if self.complaints.is_news(&format!("the clock of {member}")) {
-            self.counters.is_ahead();
-            tracing::warn!(
-                "{member} dates what it writes {} s after this machine's clock: one of the two clocks is wrong; until that time has come, it wins over what others write beside it",
-                ahead_ms / 1_000
-            );
+            guests: Semaphore::new(file_limit::for_others(GUESTS)),
         }
     }
 
@@ -360,39 +266,5 @@ impl Peers {
     }
 }
 
-/// Puts faults in force on every node that can be reached, and waits until they are.
-pub async fn set_faults(node: Arc<Node>, faults: Faults) -> usize {
-    let ticket = node.peers.next_number();
-    node.peers.with_faults_set(|set| set.insert(ticket, 0));
-    let asked = node.peers.send_all(&PeerFrame::Faults(ticket, faults.clone()));
-    apply_faults(&node, faults);
-    let deadline = Instant::now() + Duration::from_secs(1);
-    let mut set = 0;
-    while set < asked && Instant::now() < deadline {
-        sleep(Duration::from_millis(2)).await;
-        set = node.peers.with_faults_set(|set| set.get(&ticket).copied().unwrap_or(0));
-    }
-    node.peers.with_faults_set(|set| set.remove(&ticket));
-    set + 1
-}
-
-pub(crate) fn apply_faults(node: &Arc<Node>, faults: Faults) {
-    let cut: Vec<NodeId> =
-        node.view().members.nodes.keys().copied().filter(|other| faults.separate(node.id, *other)).collect();
-    *node.peers.faults.write().unwrap_or_else(PoisonError::into_inner) = faults;
-    // A cut link is noticed at once, as a closed connection would be.
-    node.with_cluster(|cluster, now, out| cut.iter().for_each(|other| cluster.lost(*other, now, out)));
-}
-
-#[cfg(test)]
-mod tests {
-    use super::Complaints;
-
-    #[test]
-    fn nothing_is_said_twice_in_a_minute_and_no_more_than_so_much() {
-        let complaints = Complaints::default();
-        let news = |n: usize| complaints.is_news(&format!("a stranger called {n}"));
-        assert_eq!([news(0), news(0), news(1)], [true, false, true]);
-        assert_eq!((0..1_000).filter(|n| news(*n)).count(), Complaints::MOST - 2);
-    }
-}
+/// So many connections of nodes that are no members (yet) are kept, and for so long.
+pub(crate) const GUESTS: usize = 1_024;

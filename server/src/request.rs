@@ -1,7 +1,10 @@
 //! The vocabulary of a request: sessions, arguments, steps and calls.
 
 pub(crate) mod arguments;
+pub mod call;
 pub(crate) mod error;
+pub(crate) mod options;
 pub mod session;
 pub mod session_clock;
+pub mod step;
 pub(crate) mod values;

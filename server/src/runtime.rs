@@ -2,7 +2,7 @@
 
 pub mod connection;
 pub(crate) mod dial;
-pub mod gather;
 pub(crate) mod listen;
+pub mod outbox;
 mod throttle;
 pub mod worker;

@@ -3,4 +3,7 @@
 mod embed;
 pub(crate) mod network;
 pub mod recovery;
+mod reload;
+mod shutdown;
 mod start;
+mod tasks;

@@ -5,9 +5,9 @@ use std::fmt::Debug;
 use causal::Hlc;
 use quickcheck::Arbitrary;
 
+use crate::kernel::lattice::Entries;
 use crate::laws::types::{Counting, Keeping};
 use crate::laws::{Site, Subject, Visible};
-use crate::types::lattice::Entries;
 use crate::{BoundedCounter, GCounter, GSet, Hll, Owner, PnCounter};
 
 /// A replica of a lattice.

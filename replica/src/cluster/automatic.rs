@@ -8,7 +8,8 @@
 
 use std::collections::BTreeSet;
 
-use crate::cluster::{Cluster, ClusterAction};
+use crate::cluster::Cluster;
+use crate::cluster::interface::ClusterAction;
 use crate::id::NodeId;
 use crate::layout::{Layout, PartitionSet, equal_shares};
 
@@ -63,7 +64,9 @@ mod tests {
 
     use uuid::Uuid;
 
-    use crate::cluster::{BEAT_MS, Cluster, ClusterAction};
+    use crate::cluster::Cluster;
+    use crate::cluster::interface::ClusterAction;
+    use crate::detector::BEAT_MS;
     use crate::id::{Incarnation, NodeId, PARTITIONS, PartitionId};
     use crate::layout::{Member, Members, PartitionSet, Presence};
 

@@ -1,6 +1,7 @@
 //! Changes of the layout: staged on this node, proposed as one plan, and committed only as that.
 
-use crate::cluster::{Cluster, ClusterAction};
+use crate::cluster::Cluster;
+use crate::cluster::interface::ClusterAction;
 use crate::id::NodeId;
 use crate::layout::{Layout, LayoutChange, Proposal, Refused, check, propose};
 

@@ -5,8 +5,9 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use crate::context::Context;
+use crate::core::durability::Until;
 use crate::core::in_flight::Asked;
-use crate::core::{ANSWER_MS, Action, Core, Step, Until};
+use crate::core::{ANSWER_MS, Action, Core, Step};
 use crate::id::{Actor, Incarnation, NodeId, PARTITIONS, PartitionId};
 use crate::layout::View;
 use crate::message::{ClockNote, Message, MissingKeys, StreamedRange};

@@ -4,7 +4,6 @@ mod explain;
 mod hedge;
 mod in_place;
 mod read;
-mod read_budget;
 mod retry;
 mod route;
 mod session;
@@ -13,18 +12,20 @@ mod write;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use crate::core::{Core, Durability, Origin, Step, Until};
+use crate::core::coordinate::read::Reading;
+use crate::core::durability::Until;
+use crate::core::read_budget::Weight;
+use crate::core::{Core, Durability, Origin, Step};
 use crate::id::{NodeId, PartitionId};
 use crate::layout::View;
 use crate::message::Ticket;
 use crate::operation::{Answer, Failure, Operation, OwnerReport, PeerEntropy, Request, Tells, Written};
 use crate::partition::{Partition, Peer};
 use crate::quorum::{Holder, Medium, Need, Nodes, Part, QuorumKind, Receipt, Verdict};
+
 pub use hedge::HedgeCount;
 pub(super) use hedge::Hedges;
 pub(super) use in_place::InPlace;
-use read::Reading;
-pub use read_budget::{Scales, Weight};
 pub(super) use session::{Bringing, Parked};
 
 /// A request that waits for other nodes.

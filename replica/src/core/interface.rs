@@ -1,16 +1,12 @@
 //! What a core is told, and what it wants done: everything that passes between it and the shell around it.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use crate::context::Context;
 use crate::id::{Incarnation, NodeId, PartitionId};
 use crate::layout::View;
 use crate::message::Message;
-use crate::model::place::CellId;
-use crate::operation::{Answer, Request};
+use crate::operation::{Answer, Request, RequestId};
 use crate::partition::MergeNote;
-use crate::record::CellState;
 use crate::store::{Batch, BatchSeq};
 
 /// How often [`Event::Tick`] must come.
@@ -27,10 +23,6 @@ pub struct Now {
     /// Milliseconds since 1970, as the machine believes: for hybrid clock readings.
     pub wall_ms: u64,
 }
-
-/// A client's request, as the shell knows it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct RequestId(pub u64);
 
 /// When a write counts as held by this node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -192,15 +184,4 @@ pub struct MergeReport {
     pub from: NodeId,
     /// What changed.
     pub note: MergeNote,
-}
-
-/// Everything one replica of a partition has.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Contents {
-    /// Its clock.
-    pub clock: Context,
-    /// Its partition-wide residual.
-    pub residual: Context,
-    /// Its cells, by key.
-    pub cells: BTreeMap<(Vec<u8>, CellId), CellState>,
 }

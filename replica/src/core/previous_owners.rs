@@ -12,11 +12,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::core::{Action, Core, Step, TICKS_PER_ROUND};
+use crate::error::StoreError;
 use crate::id::{NodeId, PartitionId};
 use crate::layout::{Replicas, View};
 use crate::message::Message;
 use crate::record;
-use crate::store::StoreError;
 
 impl Core {
     /// The picture was one, if any, and is another.

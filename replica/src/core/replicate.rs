@@ -1,6 +1,7 @@
 //! What other nodes' coordinators ask of this one: hold a delta, show a key.
 
-use crate::core::{Action, Core, Held, Step, Until};
+use crate::core::durability::{Held, Until};
+use crate::core::{Action, Core, Step};
 use crate::id::{NodeId, PartitionId};
 use crate::message::{Change, Message, Ticket};
 use crate::operation::Read;

@@ -6,8 +6,9 @@
 
 use std::collections::VecDeque;
 
+use crate::core::durability::Until;
 use crate::core::in_flight::Asked;
-use crate::core::{Action, Core, Step, Until};
+use crate::core::{Action, Core, Step};
 use crate::id::{NodeId, PartitionId};
 use crate::message::{Cursor, Message};
 

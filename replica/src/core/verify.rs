@@ -8,13 +8,13 @@
 use std::collections::BTreeSet;
 
 use crate::core::{Action, Core, Step};
+use crate::error::StoreError;
 use crate::hash_tree::{FANOUT, HashTree};
 use crate::id::{NodeId, PARTITIONS, PartitionId};
 use crate::message::{Compared, Comparison, KeyState, Message, Ticket};
 use crate::operation::ByteString;
 use crate::partition::{NO_QUESTION, Partition};
 use crate::quorum::Medium;
-use crate::store::StoreError;
 
 /// How often a difference must have been seen before something is done about it.
 const SUSPICIONS: u32 = 3;

@@ -4,8 +4,7 @@
 //! Its own ticks tell: one that comes late says that this node did not listen meanwhile. What it did not hear then is
 //! nobody's silence, and for a while afterwards it waits longer before it doubts anybody.
 
-use crate::cluster::BEAT_MS;
-use crate::detector::MAX_STRETCH_PERCENT;
+use crate::detector::{BEAT_MS, MAX_STRETCH_PERCENT};
 
 /// A tick that comes so late says that this node did not listen.
 const LATE_MS: u64 = BEAT_MS;
@@ -52,7 +51,7 @@ impl Health {
 #[cfg(test)]
 mod tests {
     use super::Health;
-    use crate::cluster::BEAT_MS;
+    use crate::detector::BEAT_MS;
     use crate::detector::MAX_STRETCH_PERCENT;
 
     #[test]

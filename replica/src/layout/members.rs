@@ -5,10 +5,10 @@ use std::net::SocketAddr;
 
 use serde::{Deserialize, Serialize};
 
-use super::Replicas;
-use super::decided::{self, Layout, Layouts};
 use crate::digest::{hash_of, mix};
 use crate::id::{Actor, ClusterId, Incarnation, NodeId, PARTITIONS, PartitionId};
+use crate::layout::Replicas;
+use crate::layout::decided::{self, Layout, Layouts};
 use crate::placement::{Owners, Role, score};
 
 /// How many replicas of each partition a new cluster has.
@@ -312,4 +312,20 @@ pub(super) fn ranked(nodes: &[NodeId], partition: PartitionId) -> Vec<NodeId> {
     let mut order: Vec<(u64, NodeId)> = nodes.iter().map(|node| (score(*node, partition), *node)).collect();
     order.sort_unstable_by(|x, y| y.cmp(x));
     order.into_iter().map(|(_, node)| node).collect()
+}
+
+impl Member {
+    /// What a starting node says of itself.
+    #[must_use]
+    pub fn starting(
+        name: String,
+        peer: SocketAddr,
+        client: SocketAddr,
+        incarnation: Incarnation,
+        filled: PartitionSet,
+    ) -> Self {
+        let replaces = BTreeSet::new();
+        let lost = PartitionSet::none();
+        Self { name, peer_address: peer, client_address: client, incarnation, version: 1, filled, lost, replaces }
+    }
 }

@@ -6,11 +6,12 @@
 //! run. But it could never get past a run of years to come, and all that it writes would count as replaced: so those are
 //! not believed ([`Horizon`]).
 
+use std::collections::BTreeMap;
+
 use crate::context::Context;
-use crate::id::{Dot, Incarnation, Seen};
+use crate::id::{Actor, Dot, Incarnation, NodeId, Seen};
 use crate::message::{Change, Compared, KeyState, Message};
 use crate::operation::{Operation, Write};
-use crate::partition::Roster;
 
 /// By how much a run may be ahead of the time, and of the member list: news of a few starts may be on their way.
 const AHEAD_S: u32 = 16 * Incarnation::STRIDE as u32;
@@ -144,4 +145,29 @@ impl Message {
             | Message::Stream(..) => false,
         }
     }
+}
+
+/// Who there is in the cluster, as far as is known here.
+#[derive(Debug, Default)]
+pub(crate) struct Roster {
+    /// Every node that counts, this one among them, with its run.
+    pub(crate) runs: BTreeMap<NodeId, Incarnation>,
+    /// Those that were replaced or removed.
+    pub(crate) gone: BTreeMap<NodeId, Gone>,
+}
+
+impl Roster {
+    /// Has the actor started again, or gone for good? Then nothing is taken from it directly any more.
+    pub(crate) fn has_fenced(&self, actor: &Actor) -> bool {
+        self.gone.contains_key(&actor.node) || self.runs.get(&actor.node).is_some_and(|run| *run > actor.incarnation)
+    }
+}
+
+/// A node that does not count any more.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Gone {
+    /// Its last run, as far as its last word in the member list says.
+    pub(crate) run: Incarnation,
+    /// Has another taken its place? Then it does not come back. One that was removed may, by a layout of its own side.
+    pub(crate) is_replaced: bool,
 }

@@ -1,6 +1,10 @@
 //! Places inside a partition: cells of keys, whole keys, the whole partition.
 
+use crdt::Content;
 use serde::{Deserialize, Serialize};
+
+use crate::digest::{OFFSET, fold, mix};
+use crate::id::Cell;
 
 /// What kind of place a cell is; in the order in which a key with several kinds shows its type.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -185,4 +189,18 @@ impl Place {
             Place::Cell(key, cell) => key.len() + cell.name.len(),
         }
     }
+}
+
+/// The digest of one cell's live dots; 0 for a cell with none, so that absent and empty cells agree. What a reset has
+/// to say is left out: each replica forgets it when it has done its work there.
+pub(crate) fn of_cell(id: &CellId, live: &Cell) -> u64 {
+    let mut said = live.iter().filter(|(_, entry)| !matches!(entry.content, Content::Reset { .. })).peekable();
+    if said.peek().is_none() {
+        return 0;
+    }
+    let start = fold(fold(OFFSET, &[id.kind as u8]), &id.name);
+    mix(said.fold(start, |hash, (dot, _)| {
+        let hash = fold(hash, dot.actor.node.0.as_bytes());
+        fold(fold(hash, &dot.actor.incarnation.0.to_le_bytes()), &dot.counter.to_le_bytes())
+    }))
 }

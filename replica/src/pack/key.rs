@@ -8,12 +8,11 @@
 //! partition = version:1 clock context, residual context, minted, keys, standing bytes number
 //! ```
 
-use crate::digest;
-use crate::model::place::CellId;
+use crate::error::StoreError;
+use crate::model::place::{self, CellId};
 use crate::pack::{Names, Packer, Unpacker, damaged};
 use crate::record::{CellState, KeyRecord, Meta, VERSION};
 use crate::residual::Residual;
-use crate::store::StoreError;
 
 fn begin(names: &mut Names) -> Packer<'_> {
     let mut bytes = Vec::with_capacity(64);
@@ -28,7 +27,7 @@ fn open<'b>(bytes: &'b [u8], names: &'b Names) -> Result<Unpacker<'b>, StoreErro
 pub(crate) fn pack(key: &KeyRecord, names: &mut Names) -> Vec<u8> {
     let mut packer = begin(names);
     // A string's digest follows from its one cell.
-    let digest = key.digest ^ digest::of_cell(&CellId::value(), &key.value.live);
+    let digest = key.digest ^ place::of_cell(&CellId::value(), &key.value.live);
     let kinds = key.counts.iter().enumerate().fold(0, |kinds, (bit, (_, count))| kinds | u8::from(count > 0) << bit);
     let is_collection = kinds > 0 || (key.cells | digest) != 0;
     packer.byte(u8::from(!key.residual.is_empty()) | u8::from(is_collection) << 1 | u8::from(key.has_deadline) << 2);
@@ -67,7 +66,7 @@ pub(crate) fn unpack(bytes: &[u8], names: &Names) -> Result<KeyRecord, StoreErro
         }
     }
     key.value = unpacker.cell()?;
-    key.digest ^= digest::of_cell(&CellId::value(), &key.value.live);
+    key.digest ^= place::of_cell(&CellId::value(), &key.value.live);
     unpacker.end().map(|()| key)
 }
 

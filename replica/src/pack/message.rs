@@ -15,13 +15,13 @@
 use serde::de::{Deserialize, Deserializer, Error as _};
 use serde::ser::{Serialize, Serializer};
 
+use crate::error::StoreError;
 use crate::id::{Actor, Dot, Incarnation, NodeId};
 use crate::message::{Cursor, KeyState, MissingKeys, StatedCell, StreamedRange};
 use crate::model::place::{CellId, CellKind, Place};
 use crate::operation::ByteString;
 use crate::pack::{Names, Packer, Unpacker, damaged};
 use crate::residual::Residual;
-use crate::store::StoreError;
 
 /// How many keys, cells and events one answer has at most; honest ones, of some 256 KiB, have a hundredth of that - but
 /// for a key with very many events.

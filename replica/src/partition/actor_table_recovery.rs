@@ -6,10 +6,11 @@
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 
+use crate::error::StoreError;
 use crate::id::{Actor, Incarnation, PartitionId};
 use crate::pack::{Names, key};
 use crate::record;
-use crate::store::{Store, StoreError};
+use crate::store::Store;
 
 /// So many are made up behind the last that is known: whatever number a record names, nobody else is to get it.
 const MORE: u32 = 64;

@@ -4,15 +4,15 @@
 use std::ops::ControlFlow;
 
 use crate::context::Context;
-use crate::digest;
+use crate::error::StoreError;
 use crate::id::Dot;
-use crate::model::place::{CellId, CellKind};
+use crate::model::place::{self, CellId, CellKind};
 use crate::pack::key;
 use crate::partition::Partition;
 use crate::partition::expiry::Ttls;
 use crate::partition::rank_index::Stand;
 use crate::record::{self, CellState, KeyRecord};
-use crate::store::{StoreError, Txn};
+use crate::store::Txn;
 
 /// A key being changed: its record, and what it was like before.
 pub(crate) struct OpenKey {
@@ -122,7 +122,7 @@ impl Partition {
             _ => self.stored_cell(txn, open, &id)?,
         };
         let (stored, (state, bytes)) = (stored.is_some(), stored.unwrap_or_default());
-        let (was_present, digest) = (crdt::reading::is_present(&state.live), digest::of_cell(&id, &state.live));
+        let (was_present, digest) = (crdt::reading::is_present(&state.live), place::of_cell(&id, &state.live));
         let deadline_ms = if id.kind == CellKind::Deadline { Ttls::of(&state.live).due_ms() } else { None };
         let is_ordered = self.orders.borrow().has(&open.key, id.kind);
         let stood = if is_ordered { Stand::of(id.kind, &state.live) } else { Stand::Unknown };
@@ -136,7 +136,7 @@ impl Partition {
             self.note_residual(txn, &open.key, Some(&cell.id), &cell.state.residual);
         }
         let present = crdt::reading::is_present(&cell.state.live);
-        open.record.digest ^= cell.digest ^ digest::of_cell(&cell.id, &cell.state.live);
+        open.record.digest ^= cell.digest ^ place::of_cell(&cell.id, &cell.state.live);
         if cell.id.kind == CellKind::Value {
             open.record.value = cell.state;
             return;

@@ -9,13 +9,13 @@ use std::ops::ControlFlow;
 use crdt::reading;
 
 use crate::context::Context;
-use crate::digest;
-use crate::model::place::{CellId, CellKind};
+use crate::error::StoreError;
+use crate::model::place::{self, CellId, CellKind};
 use crate::pack::key;
 use crate::partition::cells::size_of;
 use crate::partition::{OpenCell, OpenKey, Partition};
 use crate::record::{self, KeyRecord};
-use crate::store::{StoreError, Txn};
+use crate::store::Txn;
 
 /// What the records of a key's cells say, read one by one.
 pub(super) struct Recount {
@@ -98,7 +98,7 @@ impl Partition {
                         *count += u64::from(reading::is_present(&cell.live));
                     }
                     actual.has_deadline |= id.kind == CellKind::Deadline;
-                    actual.digest ^= digest::of_cell(&id, &cell.live);
+                    actual.digest ^= place::of_cell(&id, &cell.live);
                 }
                 Err(why) => broken.push((path.to_vec(), why)),
             }

@@ -5,11 +5,12 @@ use std::ops::ControlFlow;
 
 use crdt::reading;
 
+use crate::error::StoreError;
 use crate::id::Actor;
 use crate::model::place::{CellId, CellKind};
 use crate::partition::{OpenKey, Partition};
 use crate::record::CellState;
-use crate::store::{StoreError, Txn};
+use crate::store::Txn;
 
 pub(crate) type Ttls = crdt::rules::Ttls<Actor>;
 

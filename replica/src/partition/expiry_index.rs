@@ -4,12 +4,13 @@ use std::collections::HashSet;
 use std::ops::ControlFlow;
 
 use crate::digest::hash_of;
+use crate::error::StoreError;
 use crate::operation::Read;
 use crate::partition::Partition;
 use crate::partition::cells::OpenKey;
 use crate::partition::meter::Meter;
 use crate::record;
-use crate::store::{StoreError, Txn};
+use crate::store::Txn;
 
 /// With more keys to look at again than this, the census starts over.
 const RECHECKS: usize = 4_096;

@@ -3,12 +3,13 @@
 use crdt::rules::{Label, number};
 use crdt::{Content, Decimal, reading};
 
+use crate::error::StoreError;
 use crate::id::{Cell, Dot};
 use crate::model::place::CellId;
 use crate::operation::Failure;
 use crate::partition::write::{Put, Writing};
 use crate::partition::{OpenCell, OpenKey, Partition};
-use crate::store::{StoreError, Txn};
+use crate::store::Txn;
 
 /// When an actor has so many addends in a cell, the next one takes them in.
 const ADDENDS: usize = 16;

@@ -1,21 +1,22 @@
 //! Looking: what reads need of a key, pages of keys, and where a replica stands.
 
+use std::collections::BTreeMap;
 use std::ops::{ControlFlow, Range};
 
 use crdt::reading;
 
 use crate::context::Context;
-use crate::digest;
+use crate::error::StoreError;
 use crate::id::Cell;
 use crate::message::KeyState;
-use crate::model::place::{CellId, CellKind, Counts};
-use crate::operation::{ByteString, Failure, Found, OwnerReport, Read, places};
+use crate::model::place::{self, CellId, CellKind, Counts};
+use crate::operation::{ByteString, CELL_BYTES, Failure, Found, OwnerReport, Read, places};
 use crate::pack::key;
 use crate::partition::expiry::{Expired, Ttls, hide};
-use crate::partition::meter::{CELL_BYTES, Meter};
+use crate::partition::meter::Meter;
 use crate::partition::{OpenKey, Partition, Start};
 use crate::record::{self, CellState, DotTable, KeyHash, KeyRecord};
-use crate::store::{StoreError, Txn};
+use crate::store::Txn;
 
 /// How many cells an explanation lists.
 const EXPLAINED_CELLS: usize = 64;
@@ -65,7 +66,7 @@ impl KeyView {
     }
 
     pub(crate) fn digest(&self) -> u64 {
-        self.state.cells.iter().fold(0, |digest, (id, cell)| digest ^ digest::of_cell(id, &cell.live))
+        self.state.cells.iter().fold(0, |digest, (id, cell)| digest ^ place::of_cell(id, &cell.live))
     }
 
     /// The cells of which there is anything.
@@ -490,4 +491,15 @@ impl Partition {
         }
         Ok(crate::core::Contents { clock: self.meta.clock.clone(), residual: self.meta.residual.clone(), cells })
     }
+}
+
+/// Everything one replica of a partition has.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Contents {
+    /// Its clock.
+    pub clock: Context,
+    /// Its partition-wide residual.
+    pub residual: Context,
+    /// Its cells, by key.
+    pub cells: BTreeMap<(Vec<u8>, CellId), CellState>,
 }

@@ -6,22 +6,23 @@ use crdt::rules::Label;
 use crdt::{Hlc, reading};
 
 use crate::context::Context;
+use crate::error::StoreError;
 use crate::id::{Actor, Dot, PartitionId};
 use crate::model::place::{CellId, CellKind};
-use crate::operation::{ByteString, Failure, Found, Read, Write, Written};
+use crate::operation::{ByteString, CELL_BYTES, Failure, Found, Read, Write, Written};
 use crate::pack::key;
 use crate::partition::Partition;
 use crate::partition::cells::OpenKey;
 use crate::partition::expiry::hide;
 use crate::partition::increment::Amount;
 use crate::partition::inspect::Page;
-use crate::partition::meter::{CELL_BYTES, Meter};
+use crate::partition::meter::Meter;
 use crate::partition::noted::{Noted, WriteNote};
 use crate::partition::procedure::Procedures;
 use crate::partition::rank_index::{Draft, Order, Orders, Stand};
 use crate::partition::write::{Moment, Put, Writing};
 use crate::record::{self, CellState, KeyHash, value_bytes};
-use crate::store::{StoreError, Txn};
+use crate::store::Txn;
 
 /// The keys of one partition, within one [call](crate::Procedures::call): what it writes it sees.
 ///

@@ -8,11 +8,12 @@ use std::collections::VecDeque;
 use std::ops::ControlFlow;
 
 use crate::context::Context;
+use crate::error::StoreError;
 use crate::id::{Dot, NodeId};
 use crate::model::place::Place;
 use crate::partition::Partition;
 use crate::record::{self, DotTable};
-use crate::store::{StoreError, Txn};
+use crate::store::Txn;
 
 /// Beyond this many records per step, the rest is left to the next.
 pub(super) const PRUNED_AT_ONCE: usize = 4_096;

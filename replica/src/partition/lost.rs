@@ -17,12 +17,13 @@ use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 
 use crate::context::Context;
+use crate::error::StoreError;
 use crate::id::Actor;
 use crate::model::place::{CellId, Place};
 use crate::partition::Partition;
 use crate::record;
 use crate::residual::Residual;
-use crate::store::{StoreError, Txn};
+use crate::store::Txn;
 
 /// Beyond this many places per step, the rest is left to the next.
 const STRIPPED_AT_ONCE: usize = 4_096;
@@ -191,9 +192,10 @@ mod tests {
 
     use crate::context::Context;
     use crate::id::{Actor, Dot, Incarnation, NodeId, PartitionId};
+    use crate::message::claims::Roster;
     use crate::message::{Change, ClockNote};
     use crate::model::place::{CellId, Place};
-    use crate::partition::{Partition, Picture, Roster};
+    use crate::partition::{Partition, Picture};
     use crate::store::{Edits, MemoryStore, Txn};
 
     fn actor(node: u128, run: u32) -> Actor {

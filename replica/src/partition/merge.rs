@@ -3,13 +3,14 @@
 use crdt::reading;
 
 use crate::context::Context;
+use crate::error::StoreError;
 use crate::id::{Cell, Dot, Entry};
 use crate::message::{Change, KeyState};
 use crate::model::place::{CellId, Place};
 use crate::partition::ttl::remembers_expiry;
 use crate::partition::{OpenCell, OpenKey, Partition};
 use crate::record::CellState;
-use crate::store::{StoreError, Txn};
+use crate::store::Txn;
 
 /// A merge that changed what is live in a cell.
 #[derive(Clone, Debug, PartialEq, Eq)]

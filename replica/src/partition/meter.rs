@@ -2,11 +2,8 @@
 
 use std::cell::Cell;
 
+use crate::error::StoreError;
 use crate::operation::Failure;
-use crate::store::StoreError;
-
-/// What a cell is charged beside its name and values.
-pub(crate) const CELL_BYTES: usize = 32;
 
 /// Counts the bytes that a request holds. Once it is over its limit the request fails, even if a procedure ignores the
 /// error.

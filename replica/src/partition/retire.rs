@@ -17,9 +17,10 @@
 
 use std::collections::BTreeSet;
 
+use crate::error::StoreError;
 use crate::id::{Actor, Incarnation, NodeId};
 use crate::partition::Partition;
-use crate::store::{StoreError, Txn};
+use crate::store::Txn;
 
 impl Partition {
     /// Of each node with events here of runs that are over: the run before which they were. That is its present one, or,

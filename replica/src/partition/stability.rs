@@ -15,11 +15,12 @@ use std::ops::ControlFlow;
 use crdt::Content;
 
 use crate::context::Context;
+use crate::error::StoreError;
 use crate::id::{Actor, Dot, NodeId, Seen};
 use crate::model::place::Place;
 use crate::partition::Partition;
 use crate::record::{self, DotTable};
-use crate::store::{StoreError, Txn};
+use crate::store::Txn;
 
 #[derive(Debug, Default)]
 pub(crate) struct Stability {

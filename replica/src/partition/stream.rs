@@ -10,6 +10,7 @@ use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 
 use crate::context::Context;
+use crate::error::StoreError;
 use crate::id::{Cell, NodeId, PartitionId};
 use crate::message::{Cursor, KeyState, StreamedRange};
 use crate::model::place::{CellId, Place};
@@ -17,7 +18,7 @@ use crate::operation::ByteString;
 use crate::pack::key;
 use crate::partition::{Joined, Partition};
 use crate::record;
-use crate::store::{StoreError, Txn};
+use crate::store::Txn;
 
 /// A stream being received.
 #[derive(Debug)]

@@ -9,6 +9,7 @@ use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 
 use crate::context::Context;
+use crate::error::StoreError;
 use crate::id::Dot;
 use crate::message::{KeyState, MissingKeys};
 use crate::model::place::{CellId, Place};
@@ -16,7 +17,7 @@ use crate::operation::ByteString;
 use crate::pack::key;
 use crate::partition::{Joined, Partition};
 use crate::record::{self, CellState, DotTable};
-use crate::store::{StoreError, Txn};
+use crate::store::Txn;
 
 /// More missing events than this are cheaper to stream.
 const LOGGED_EVENTS: u64 = 65_536;

@@ -4,13 +4,14 @@ use crdt::rules::{Label, NEVER, number};
 use crdt::{Content, Hlc, reading};
 
 use crate::context::Context;
+use crate::error::StoreError;
 use crate::id::{Actor, Dot, Entry};
 use crate::model::place::{CellId, CellKind, Place};
 use crate::partition::expiry::{Expired, Ttls};
 use crate::partition::noted::Noted;
 use crate::partition::write::{Put, Sweep, Writing};
 use crate::partition::{OpenKey, Partition};
-use crate::store::{StoreError, Txn};
+use crate::store::Txn;
 
 /// Which entries of a TTL cell are meant, by their labels.
 type Which<'f> = &'f dyn Fn(&[Label<Actor>]) -> bool;

@@ -13,17 +13,17 @@ use std::ops::ControlFlow;
 use crdt::{Content, Tallies, reading};
 
 use crate::context::Context;
-use crate::digest;
+use crate::error::StoreError;
 use crate::hash_tree::{FANOUT, HashTree, LEAVES, first_hash_of};
 use crate::id::{Cell, Dot, Entry, NodeId, Seen};
 use crate::message::{Change, KeyState, Ticket};
-use crate::model::place::{CellId, Place};
+use crate::model::place::{self, CellId, Place};
 use crate::operation::ByteString;
 use crate::pack::key;
 use crate::partition::damaged::Recount;
 use crate::partition::{Joined, OpenKey, Partition};
 use crate::record::{self, CellState, KeyHash, KeyRecord};
-use crate::store::{StoreError, Txn};
+use crate::store::Txn;
 
 /// What a key counts beside its bytes when it is read: to look for it costs as much as to read so many. The story: a
 /// budget of bytes alone was ten thousand small keys in one go, and clients waited half a second for each command.
@@ -256,7 +256,7 @@ impl Partition {
             found.damage.push(format!("a cell of key {:?} is lost here ({why})", name()));
         }
         let KeyRecord { counts, has_deadline, cells, .. } = actual;
-        let digest = actual.digest ^ digest::of_cell(&CellId::value(), &open.record.value.live);
+        let digest = actual.digest ^ place::of_cell(&CellId::value(), &open.record.value.live);
         let is_present = counts.shown(reading::is_present(&open.record.value.live)).is_some();
         let OpenKey { record, .. } = &open;
         let is_right =

@@ -4,6 +4,7 @@ use crdt::rules::{Label, number};
 use crdt::{Content, Hlc, Tallies, reading};
 
 use crate::context::Context;
+use crate::error::StoreError;
 use crate::id::{Actor, Dot, Entry, Seen};
 use crate::message::Change;
 use crate::model::place::{CellId, CellKind, Place};
@@ -13,7 +14,7 @@ use crate::partition::procedure::Procedures;
 use crate::partition::rank_index::Stand;
 use crate::partition::{Keys, OpenCell, OpenKey, Partition};
 use crate::record::value_bytes;
-use crate::store::{StoreError, Txn};
+use crate::store::Txn;
 
 /// What a write puts in the place of what it has seen.
 pub(super) enum Put<'a> {

@@ -3,9 +3,6 @@
 use std::collections::HashMap;
 use std::sync::OnceLock;
 
-use crate::command::spec::{self, categories};
-use crate::command::{self, Command};
-
 /// The categories, in the order in which ACL CAT has them; a command's are bits in this order. The last one is of our
 /// own.
 pub(crate) const CATEGORIES: &[&str] = &[
@@ -36,7 +33,13 @@ pub(crate) const CATEGORIES: &[&str] = &[
 /// The number of a command, or of a subcommand.
 pub(crate) type CommandId = u16;
 
+/// The most commands and subcommands that the catalog holds.
+pub(super) const MAX_COMMANDS: usize = 1_024;
+
+static CATALOG: OnceLock<Catalog> = OnceLock::new();
+
 /// All that rights can name.
+#[derive(Default)]
 pub(crate) struct Catalog {
     names: Vec<String>,
     categories: Vec<u32>,
@@ -46,43 +49,39 @@ pub(crate) struct Catalog {
 }
 
 impl Catalog {
-    /// The one there is.
+    /// The catalog of the server's commands.
     pub(crate) fn get() -> &'static Catalog {
-        static CATALOG: OnceLock<Catalog> = OnceLock::new();
-        CATALOG.get_or_init(Catalog::of_commands)
+        #[cfg(test)]
+        crate::command::dispatch::install();
+        CATALOG.get().expect("an Acl installs the commands before it reads a rule")
     }
 
-    fn of_commands() -> Self {
-        let mut catalog =
-            Self { names: Vec::new(), categories: Vec::new(), within: HashMap::new(), ids: HashMap::new() };
-        for command in command::all() {
-            catalog.add(command.name, &spec::categories::categories(command));
-        }
-        for command in command::all() {
-            let first = catalog.names.len() as CommandId;
-            for sub in spec::subcommands::subcommands(command) {
-                let name = format!("{}|{}", command.name, sub.name);
-                catalog.add(&name, &categories::categories_of_sub(command, sub));
-            }
-            let behind = catalog.names.len() as CommandId;
-            if behind > first {
-                let id = catalog.id_of(command);
-                catalog.within.insert(id, (first, behind));
-            }
-        }
-        catalog
+    /// Makes this the catalog that [`Catalog::get`] returns. Only the first call has an effect.
+    pub(crate) fn install(self) {
+        assert!(self.names.len() <= MAX_COMMANDS, "raise MAX_COMMANDS");
+        CATALOG.get_or_init(|| self);
     }
 
-    fn add(&mut self, name: &str, categories: &[&str]) {
+    /// Adds the subcommands of a command, each with its categories.
+    pub(crate) fn add_subcommands(
+        &mut self,
+        command: &str,
+        all: impl Iterator<Item = (&'static str, Vec<&'static str>)>,
+    ) {
+        let first = self.names.len() as CommandId;
+        all.for_each(|(name, categories)| self.add(&format!("{command}|{name}"), &categories));
+        let end = self.names.len() as CommandId;
+        if end > first {
+            self.within.insert(self.id_of(command), (first, end));
+        }
+    }
+
+    /// Adds a command.
+    pub(crate) fn add(&mut self, name: &str, categories: &[&str]) {
         let name = name.to_ascii_lowercase();
         self.ids.insert(name.clone(), self.names.len() as CommandId);
         self.names.push(name);
         self.categories.push(bits(categories));
-    }
-
-    /// How many numbers there are.
-    pub(crate) fn len(&self) -> usize {
-        self.names.len()
     }
 
     /// The number of `command` or `command|subcommand`, in small letters.
@@ -91,9 +90,9 @@ impl Catalog {
     }
 
     /// The number of a command.
-    pub(crate) fn id_of(&self, command: &Command) -> CommandId {
+    pub(crate) fn id_of(&self, command: &str) -> CommandId {
         // Every command of the table is in the catalogue.
-        self.find(&command.name.to_ascii_lowercase()).unwrap_or(CommandId::MAX)
+        self.find(&command.to_ascii_lowercase()).unwrap_or(CommandId::MAX)
     }
 
     /// What it is called.
@@ -125,16 +124,17 @@ fn bits(categories: &[&str]) -> u32 {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::command::spec::{self, registry};
 
     #[test]
     fn every_command_has_a_speed_and_known_categories_only() {
         let catalog = Catalog::get();
         let (fast, slow) = (bits(&["fast"]), bits(&["slow"]));
-        for id in 0..catalog.len() as CommandId {
+        for id in 0..catalog.names.len() as CommandId {
             let of = catalog.categories[usize::from(id)];
             assert!((of & fast == 0) != (of & slow == 0), "{} is fast or slow", catalog.name(id));
         }
-        for command in command::all() {
+        for command in registry::all() {
             for name in spec::categories::categories(command) {
                 assert!(category(name).is_some(), "{} is in {name}, which is no category", command.name);
             }

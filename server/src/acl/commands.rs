@@ -1,7 +1,7 @@
 //! Which commands somebody may carry out: everything or nothing to begin with, and then rule upon rule, as they were
 //! said.
 
-use super::catalog::{CATEGORIES, Catalog, CommandId, category};
+use super::catalog::{CATEGORIES, Catalog, CommandId, MAX_COMMANDS, category};
 
 /// What Redis 7 has and is nothing here: rules about them are taken, so that its files of users are, and change nothing.
 const IN_REDIS_ONLY: [&str; 15] = [
@@ -55,7 +55,7 @@ impl Commands {
     /// All of them, those of later releases among them, or none.
     pub(super) fn new(base: Effect) -> Self {
         let word = if base == Effect::Allow { u64::MAX } else { 0 };
-        Self { base, rules: Vec::new(), bits: vec![word; Catalog::get().len().div_ceil(64)] }
+        Self { base, rules: Vec::new(), bits: vec![word; MAX_COMMANDS / 64] }
     }
 
     /// Everything there is, and nothing is taken from it.

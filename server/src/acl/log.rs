@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-use crate::node::wall_ms;
+use crate::os::clock::wall_ms;
 use crate::resp::Reply;
 
 /// What is the same within this time is one entry.

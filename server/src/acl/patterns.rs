@@ -1,6 +1,6 @@
 //! Patterns of keys, with what may be done to those that match, and of channels.
 
-use super::selector::Access;
+use crate::acl::access::Access;
 use crate::glob;
 
 /// How many patterns of a kind a selector takes.

@@ -1,29 +1,9 @@
 //! A selector: commands, keys and channels that belong together. A user has one, and perhaps further ones in
 //! parentheses; what any of them permits is permitted.
 
-use super::commands::{Commands, Effect, NoRule};
-use super::patterns::{NoPattern, Patterns};
-use super::rights::{Denied, Wanted};
-
-/// What is done with a key, or may be.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Access(u8);
-
-impl Access {
-    /// It is only looked whether it is there, or how much there is.
-    pub(crate) const NONE: Self = Self(0);
-    pub(crate) const READ: Self = Self(1);
-    pub(crate) const WRITE: Self = Self(2);
-    pub(crate) const BOTH: Self = Self(3);
-
-    pub(super) fn and(self, other: Self) -> Self {
-        Self(self.0 | other.0)
-    }
-
-    pub(super) fn covers(self, other: Self) -> bool {
-        self.0 & other.0 == other.0
-    }
-}
+use crate::acl::access::{Access, Denied, Wanted};
+use crate::acl::commands::{Commands, Effect, NoRule};
+use crate::acl::patterns::{NoPattern, Patterns};
 
 /// Why a rule is not taken, in the words of Redis.
 pub(super) const SYNTAX: &str = "Syntax error";

@@ -1,6 +1,5 @@
 //! Publish and subscribe: messages reach every node of the cluster; channels of merges are each node's own.
 
-use std::cell::RefCell;
 use std::collections::{HashMap, HashSet};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -9,10 +8,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use tokio::sync::mpsc::{Receiver, Sender, channel};
 
-use crate::clients::tracking;
 use crate::glob;
-use crate::node::Node;
-use crate::node::budget::Budget;
 use crate::resp::Reply;
 
 /// How many bytes of text may wait for a connection; what comes then is lost to it.
@@ -85,7 +81,7 @@ impl Delivery {
         match self.what {
             What::Message { .. } | What::Line(_) => Some(self.into_reply()),
             What::Void(ref key) => {
-                let items = [Reply::copied(b"message"), Reply::copied(tracking::CHANNEL), voided(key.clone())];
+                let items = [Reply::copied(b"message"), Reply::copied(CHANNEL), voided(key.clone())];
                 self.waiting_bytes.fetch_sub(self.bytes(), Ordering::Relaxed);
                 follows_void().then(|| Reply::Push(items.into()))
             }
@@ -163,6 +159,11 @@ pub enum Topic {
 }
 
 impl PubSub {
+    /// How many subscribers of this node would receive a message on the channel.
+    pub(crate) fn receivers(&self, topic: Topic, channel: &[u8]) -> usize {
+        self.with(|tables| tables.subscribers(topic, channel).count())
+    }
+
     fn with<R>(&self, work: impl FnOnce(&mut Tables) -> R) -> R {
         work(&mut self.tables.lock().unwrap_or_else(PoisonError::into_inner))
     }
@@ -238,45 +239,13 @@ impl PubSub {
     }
 }
 
-/// Messages that a script or transaction has published and that wait for it to commit.
-#[derive(Default)]
-struct Uncommitted {
-    messages: Vec<(Topic, Vec<u8>, Vec<u8>)>,
-    bytes: usize,
-}
-
-thread_local! {
-    /// Set while this worker executes a call.
-    static UNCOMMITTED: RefCell<Option<Uncommitted>> = const { RefCell::new(None) };
-}
-
-/// Executes a call, and delivers the messages that it publishes only if it is not rolled back.
-pub(crate) fn publishing_on_commit<T, E>(node: &Node, call: impl FnOnce() -> Result<T, E>) -> Result<T, E> {
-    UNCOMMITTED.set(Some(Uncommitted::default()));
-    let outcome = call();
-    for (topic, channel, payload) in UNCOMMITTED.take().filter(|_| outcome.is_ok()).unwrap_or_default().messages {
-        node.publish_everywhere(topic, &channel, &payload);
-    }
-    outcome
-}
-
-/// Publishes a client's message: at once, or when the running call commits. Gives the number of subscribers here.
-///
-/// # Errors
-/// The call's messages are over `command-memory-bytes`.
-pub(crate) fn publish(node: &Node, topic: Topic, channel: &[u8], payload: &[u8]) -> Result<usize, Reply> {
-    UNCOMMITTED.with_borrow_mut(|uncommitted| {
-        let Some(uncommitted) = uncommitted else { return Ok(node.publish_everywhere(topic, channel, payload)) };
-        uncommitted.bytes += channel.len() + payload.len();
-        Budget::of(node).charge(uncommitted.bytes)?;
-        uncommitted.messages.push((topic, channel.to_vec(), payload.to_vec()));
-        Ok(node.pubsub.with(|tables| tables.subscribers(topic, channel).count()))
-    })
-}
-
 impl Tables {
     /// The subscribers of a channel, each with the pattern that it matched. A pattern matches no channel of a slot.
-    fn subscribers(&self, topic: Topic, channel: &[u8]) -> impl Iterator<Item = (&Subscriber, Option<&[u8]>)> {
+    pub(crate) fn subscribers(
+        &self,
+        topic: Topic,
+        channel: &[u8],
+    ) -> impl Iterator<Item = (&Subscriber, Option<&[u8]>)> {
         let table = if topic == Topic::Shard { &self.shards } else { &self.channels };
         let direct = table.get(channel).into_iter().flatten().map(|subscriber| (subscriber, None));
         let patterns = self.patterns.iter();
@@ -292,6 +261,9 @@ impl Tables {
         }
     }
 }
+
+/// The channel on which connections of RESP2 are told.
+pub(crate) const CHANNEL: &[u8] = b"__redis__:invalidate";
 
 #[cfg(test)]
 mod tests {

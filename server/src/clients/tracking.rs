@@ -14,8 +14,6 @@ use replica::{Batch, NodeId, PartitionId, View};
 use crate::clients::Client;
 use crate::clients::pubsub::Delivery;
 
-/// The channel on which connections of RESP2 are told.
-pub(crate) const CHANNEL: &[u8] = b"__redis__:invalidate";
 /// How many prefixes a client may follow.
 pub(crate) const PREFIXES: usize = 1_024;
 /// So much is remembered of keys and of who has read them; the oldest are told to be void before there is more.

@@ -6,12 +6,12 @@ use std::sync::Arc;
 use replica::ByteString;
 
 use crate::acl::{Access, Catalog, Denied, Occasion, User, Wanted};
-use crate::command::dot::with;
-use crate::command::spec::access;
+use crate::command::spec::registry::find;
 use crate::command::spec::subcommands::{asked_for, subcommands};
-use crate::command::{Command, find, takes};
+use crate::command::spec::{Command, access, takes};
 use crate::node::Node;
 use crate::request::arguments::Arguments;
+use crate::request::options;
 use crate::request::session::Session;
 use crate::resp::Reply;
 
@@ -55,7 +55,7 @@ pub(super) fn may(user: &User, command: &Command, arguments: &Arguments<'_>) -> 
         return Ok(());
     }
     user.rights().permit(&wanted(command, arguments))?;
-    match with::inner(arguments).and_then(|inner| Some((find(inner.get(0))?, inner))) {
+    match options::inner(arguments).and_then(|inner| Some((find(inner.get(0))?, inner))) {
         Some((command, inner)) if command.name != "DOT.WITH" => may(user, command, &inner),
         _ => Ok(()),
     }
@@ -109,7 +109,7 @@ fn wanted<'a>(command: &Command, arguments: &Arguments<'a>) -> Wanted<'a> {
     let (catalog, sub) = (Catalog::get(), asked_for(command, arguments));
     let id = match sub {
         Some(sub) => catalog.find(&format!("{}|{}", command.name, sub.name).to_ascii_lowercase()),
-        None => Some(catalog.id_of(command)),
+        None => Some(catalog.id_of(command.name)),
     };
     let channels = match command.name {
         "PUBLISH" | "SPUBLISH" => vec![arguments.get(1)],

@@ -7,6 +7,7 @@ pub(super) mod expiry;
 pub(super) mod geo;
 pub(super) mod hashes;
 pub(crate) mod hyperloglog;
+pub(super) mod key_pages;
 pub(super) mod keys;
 pub(super) mod lists;
 mod scan;

@@ -10,4 +10,4 @@ pub(super) mod faults;
 pub(super) mod layout;
 pub(crate) mod modes;
 pub(super) mod status;
-pub(super) mod with;
+pub(crate) mod with;

@@ -4,7 +4,7 @@
 use replica::{CellId, CellKind, Failure, Keys, Read, StoreError, Write, Written};
 
 use crate::clients::notifications::event;
-use crate::command::{Command, IN_TURN};
+use crate::command::spec::{Command, IN_TURN};
 use crate::request::arguments::Arguments;
 use crate::resp::Reply;
 

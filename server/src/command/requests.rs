@@ -4,22 +4,22 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use replica::{
-    Answer, ByteString, Capabilities, CellId, CellKind, Context, Failure, Found, Operation, Part, PartitionId, Quorum,
-    QuorumKind, Read, Request, Tells, Write, Written,
+    Answer, CellId, CellKind, Context, Failure, Found, Operation, Part, PartitionId, Quorum, QuorumKind, Read, Request,
+    Tells, Write, Written,
 };
 
-use crate::command::procedures::{self, Call, encode_command};
-use crate::command::{KeyPlaces, NO_KEYS, PAIRS, find};
-use crate::config::{MAX_NAME_BYTES, Setting};
+use crate::command::limits::{check_cells, check_name, check_value};
+use crate::command::spec::registry::find;
+use crate::command::spec::{Command, KeyPlaces, NO_KEYS, PAIRS, RunThere, effects, there};
+use crate::config::Setting;
+use crate::keyspace::quorums::Quorums;
 use crate::node::Node;
 use crate::request::arguments::Arguments;
+use crate::request::call::{self, Call, encode_command};
 use crate::request::error::refusal;
-use crate::request::session::{LastWrite, Quorums, Session};
+use crate::request::session::{LastWrite, Session};
+use crate::request::step::{Finish, Step};
 use crate::resp::Reply;
-use crate::runtime::gather::{Finish, Step};
-
-/// How many bytes of keys one command may multiply into.
-pub(super) const CELLS_TIMES_KEY_BYTES: usize = 32 * 1024 * 1024;
 
 pub(super) fn request(session: &Session, node: &Node, key: &[u8], operation: Operation) -> Request {
     request_with(session.quorums, node, key, operation)
@@ -97,7 +97,7 @@ pub(super) fn look(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<
 /// The same of one whose key stands elsewhere.
 pub(super) fn look_at(key: &[u8], arguments: &Arguments<'_>, session: &Session, node: &Arc<Node>) -> Step {
     let reads = Read::Call(encode_command(arguments));
-    read(session, node, key, reads, |found| procedures::said(&found.said.0))
+    read(session, node, key, reads, |found| call::said(&found.said.0))
 }
 
 /// Has a call carried out where a key is coordinated, that looks at no other.
@@ -112,7 +112,7 @@ pub(super) fn call_on(keys: &[&[u8]], key: &[u8], what: Write, asker: &Asker, no
     let finish: Finish = Box::new(move |answers, node| match answers.into_iter().next() {
         Some(Answer::Written(written)) => {
             last.note([(noted, written.own.context)]);
-            procedures::said(&written.said.0).into()
+            call::said(&written.said.0).into()
         }
         Some(other) => refusal(&other, node).into(),
         None => Reply::Null.into(),
@@ -149,7 +149,7 @@ pub(super) struct Deciding {
 pub(super) fn decide(deciding: Vec<Deciding>, node: &Node, finish: Finish) -> Step {
     let (mut requests, mut looks, mut of) = (Vec::with_capacity(deciding.len()), Vec::new(), Vec::new());
     for (place, Deciding { mut asked, keys, reads }) in deciding.into_iter().enumerate() {
-        let only_adds = matches!(&asked.operation, Operation::Write(write) if procedures::only_adds(write));
+        let only_adds = matches!(&asked.operation, Operation::Write(write) if effects::only_adds(write));
         looks.extend(look_first(&mut asked, &keys, (only_adds, reads), node));
         of.resize(looks.len(), place);
         requests.push(asked);
@@ -337,67 +337,21 @@ pub(super) fn read_kind(
     })
 }
 
-/// Checks the length of a key, channel, consumer group or consumer.
-pub(crate) fn check_name(node: &Node, name: &[u8]) -> Result<(), Reply> {
-    check_length(name, node.config.max_key_bytes.get())
-}
-
-pub(super) fn check_length(name: &[u8], limit: u64) -> Result<(), Reply> {
-    if name.len() as u64 <= limit {
-        return Ok(());
-    }
-    Err(Reply::error(format!(
-        "ERR a key, group, consumer or channel of {} bytes is over the limit of {limit} (CONFIG GET max-key-bytes)",
-        name.len()
-    )))
-}
-
-/// Checks the length of a member or field: it may be as long as a value, once every connected node can store that.
-pub(crate) fn check_member(node: &Node, member: &[u8]) -> Result<(), Reply> {
-    check_value(node, member)?;
-    if member.len() as u64 <= MAX_NAME_BYTES || node.peers.all_have(Capabilities::LONG_NAMES) {
-        return Ok(());
-    }
-    Err(Reply::error(format!(
-        "ERR a member or field of {} bytes is over the limit of {MAX_NAME_BYTES} of an earlier release that a node of this cluster runs: upgrade it first",
-        member.len()
-    )))
-}
-
-pub(crate) fn check_value(node: &Node, value: &[u8]) -> Result<(), Reply> {
-    let limit = node.config.max_value_bytes.get();
-    if value.len() as u64 <= limit {
-        return Ok(());
-    }
-    Err(Reply::error(format!(
-        "ERR a value of {} bytes is over the limit of {limit} (CONFIG SET max-value-bytes changes it)",
-        value.len()
-    )))
-}
-
-/// Each cell carries its key to the disk and to the other owners: a long key with many cells is refused.
-pub(super) fn check_cells(arguments: &Arguments<'_>) -> Result<(), Reply> {
-    check_cells_of(arguments.get(1), arguments.len())
-}
-
-pub(crate) fn check_cells_of(key: &[u8], cells: usize) -> Result<(), Reply> {
-    let key = key.len();
-    if key.saturating_mul(cells) <= CELLS_TIMES_KEY_BYTES {
-        return Ok(());
-    }
-    Err(Reply::error(format!(
-        "ERR {cells} cells under a key of {key} bytes are too much at once: write them with several commands"
-    )))
-}
-
-pub(super) fn names(arguments: &Arguments<'_>, from: usize, node: &Node) -> Result<Vec<ByteString>, Reply> {
-    check_cells(arguments)?;
-    let checked = arguments.skip(from).map(|name| check_member(node, name).map(|()| ByteString::from(name)));
-    checked.collect()
-}
-
 /// The live value of a cell as a plain read shows it.
 pub(super) fn shown(found: &Found, cell: &CellId) -> Reply {
     let value = found.cell(cell).and_then(|state| crdt::reading::winner(&state.live));
     value.map_or(Reply::Null, |value| Reply::bulk(value.into_owned()))
+}
+
+/// One that only looks at its key, and is carried out where that is.
+pub(super) const fn looks(
+    name: &'static str,
+    arity: i64,
+    flags: &'static [&'static str],
+    keys: KeyPlaces,
+    group: &'static str,
+    summary: &'static str,
+    run: RunThere,
+) -> Command {
+    Command { here: Some(look), ..there(name, arity, flags, keys, group, summary, run) }
 }

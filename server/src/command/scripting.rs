@@ -15,16 +15,16 @@ use std::time::Duration;
 
 use replica::{ByteString, Keys, Operation};
 
-use crate::command::dot::with;
 use crate::command::requests::call;
 use crate::command::scripting::interpreter::{check_source, header};
-use crate::command::{ANYWHERE, Command, KeyPlaces, NO_KEYS, here};
+use crate::command::spec::{ANYWHERE, Command, KeyPlaces, NO_KEYS, here};
 use crate::node::Node;
 use crate::request::arguments::Arguments;
 use crate::request::error::{Done, Refused};
+use crate::request::options;
 use crate::request::session::Session;
+use crate::request::step::Step;
 use crate::resp::Reply;
-use crate::runtime::gather::Step;
 
 pub(crate) use interpreter::{Reach, Script, carry_out_script};
 
@@ -108,7 +108,7 @@ fn bring_source(command: &mut [ByteString], node: &Node) {
 /// How long the source is that goes along with a command that names it.
 pub(crate) fn source_bytes(arguments: &Arguments<'_>, node: &Node) -> usize {
     // One within one within one is refused.
-    let inner = with::inner(arguments);
+    let inner = options::inner(arguments);
     let arguments = inner.as_ref().unwrap_or(arguments);
     let (name, named) = (arguments.get(0), arguments.get(1));
     let is = |known: &str| name.eq_ignore_ascii_case(known.as_bytes());

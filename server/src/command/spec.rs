@@ -2,4 +2,275 @@
 
 pub(super) mod access;
 pub(crate) mod categories;
+pub(super) mod effects;
+pub(crate) mod registry;
 pub(crate) mod subcommands;
+
+use std::sync::Arc;
+
+use replica::Keys;
+
+use crate::command::spec::registry::find;
+use crate::command::spec::subcommands::subcommands;
+use crate::node::Node;
+use crate::request::arguments::Arguments;
+use crate::request::error::Done;
+use crate::request::options;
+use crate::request::session::Session;
+use crate::request::step::Step;
+use crate::resp::Reply;
+use crate::telemetry::latency::{Family, is_same};
+
+/// A command carried out where its connection is: it asks the replicas, once or several times.
+type RunHere = fn(&Arguments<'_>, &mut Session, &Arc<Node>) -> Step;
+
+/// A command carried out where its keys are coordinated, all of them in one slot: it decides by what it sees there, in
+/// one atomic batch.
+pub(super) type RunThere = fn(&Arguments<'_>, &mut Keys<'_, '_>, &Arc<Node>) -> Done;
+
+/// Where a command's keys stand.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum KeyPlaces {
+    /// From the first place to the last (negative from the end), by a step; all 0: it has none.
+    Fixed(i64, i64, i64),
+    /// Those of the command within it.
+    Inner,
+    /// As many as the second argument says, perhaps none, behind it.
+    Scripted,
+    /// The first half of what stands behind the word STREAMS.
+    Streams,
+    /// As many as an argument says, behind it; perhaps one more in the first place.
+    Counted {
+        /// Where their number stands.
+        number: usize,
+        /// Is the first argument a key as well?
+        first: bool,
+    },
+}
+
+impl KeyPlaces {
+    /// First, last, step, as far as they are fixed.
+    pub(super) fn fixed(self) -> (i64, i64, i64) {
+        match self {
+            KeyPlaces::Fixed(first, last, step) => (first, last, step),
+            KeyPlaces::Counted { first, .. } => (first.into(), first.into(), first.into()),
+            KeyPlaces::Inner | KeyPlaces::Scripted | KeyPlaces::Streams => (0, 0, 0),
+        }
+    }
+
+    /// The keys among the arguments.
+    pub(super) fn of<'a>(self, arguments: &Arguments<'a>) -> Result<Vec<&'a [u8]>, Reply> {
+        let len = arguments.len();
+        match self {
+            KeyPlaces::Inner => match options::inner(arguments) {
+                // One within one within one, and so on, ends here: it does not nest.
+                Some(inner) => match find(inner.get(0)).map(|command| command.keys) {
+                    None | Some(KeyPlaces::Inner) => Ok(Vec::new()),
+                    Some(places) => places.of(&inner),
+                },
+                None => Ok(Vec::new()),
+            },
+            KeyPlaces::Scripted => {
+                let count = crate::resp::parse_integer(arguments.get(2)).and_then(|count| usize::try_from(count).ok());
+                let count = count.filter(|count| *count <= len.saturating_sub(3)).ok_or_else(Reply::not_an_integer)?;
+                Ok((3..3 + count).map(|at| arguments.get(at)).collect())
+            }
+            KeyPlaces::Streams => {
+                let mut at = 1;
+                // A group may be called so as well.
+                while at < len && !arguments.is(at, "STREAMS") {
+                    at += match () {
+                        () if arguments.is(at, "GROUP") => 3,
+                        () if arguments.is(at, "COUNT") || arguments.is(at, "BLOCK") => 2,
+                        () => 1,
+                    };
+                }
+                let first = len.min(at + 1);
+                Ok((first..first + (len - first) / 2).map(|at| arguments.get(at)).collect())
+            }
+            KeyPlaces::Fixed(0, ..) => Ok(Vec::new()),
+            KeyPlaces::Fixed(first, last, step) => {
+                let last = if last < 0 { len as i64 + last } else { last };
+                let places = (first..=last).step_by(usize::try_from(step).unwrap_or(1).max(1));
+                Ok(places.filter_map(|at| usize::try_from(at).ok()).map(|at| arguments.get(at)).collect())
+            }
+            KeyPlaces::Counted { number, first } => {
+                let count = crate::resp::parse_integer(arguments.get(number)).ok_or_else(Reply::not_an_integer)?;
+                let count = usize::try_from(count).ok().filter(|count| *count > 0);
+                let count = count.ok_or_else(|| Reply::error("ERR numkeys should be greater than 0"))?;
+                if count > len.saturating_sub(number + 1) {
+                    return Err(Reply::syntax_error());
+                }
+                let counted = (number + 1..number + 1 + count).map(|at| arguments.get(at));
+                Ok(first.then(|| arguments.get(1)).into_iter().chain(counted).collect())
+            }
+        }
+    }
+}
+
+/// One command.
+pub struct Command {
+    /// Its name, in capitals.
+    pub name: &'static str,
+    /// How many arguments, its name among them; negative: at least so many.
+    pub arity: i64,
+    /// What COMMAND says of it.
+    pub flags: &'static [&'static str],
+    /// Where its keys stand.
+    pub keys: KeyPlaces,
+    /// The family.
+    pub group: &'static str,
+    /// The same, as its times are counted.
+    pub(crate) family: Family,
+    /// What it does, in a line.
+    pub summary: &'static str,
+    pub(super) is_in_turn: bool,
+    pub(super) here: Option<RunHere>,
+    pub(super) there: Option<RunThere>,
+}
+
+impl Command {
+    /// One that begins where its connection is, and may have the rest done where its keys are coordinated.
+    pub(super) const fn and_there(self, run: RunThere) -> Self {
+        Self { there: Some(run), ..self }
+    }
+
+    /// Does it take so many arguments, its name among them?
+    pub(super) fn takes(&self, given: usize) -> bool {
+        takes(self.arity, given)
+    }
+
+    /// The keys among its arguments, that where it puts its result among them.
+    pub(super) fn keys_in<'a>(&self, arguments: &Arguments<'a>) -> Result<Vec<&'a [u8]>, Reply> {
+        let mut keys = self.keys.of(arguments)?;
+        keys.extend(access::stored(self, arguments));
+        Ok(keys)
+    }
+
+    /// Has it to do with the node that is asked, and no keys? What looks at all keys has something to do with them where
+    /// they are together.
+    pub(super) fn is_of_its_node(&self, node: &Node) -> bool {
+        self.keys == NO_KEYS && !self.has(ANYWHERE) && !(self.has(ALL) && node.slots.are_one())
+    }
+
+    /// Are there keys of it that stand at no fixed place?
+    pub(super) fn has_movable_keys(&self) -> bool {
+        !matches!(self.keys, KeyPlaces::Fixed(..))
+            || matches!(self.name, "SORT" | "SORT_RO" | "GEORADIUS" | "GEORADIUSBYMEMBER")
+    }
+
+    pub(super) fn has(&self, flag: &str) -> bool {
+        self.flags.contains(&flag)
+    }
+
+    /// Does it write, or tell others something?
+    pub(super) fn changes_something(&self) -> bool {
+        self.has("write") || matches!(self.name, "PUBLISH" | "SPUBLISH")
+    }
+}
+
+pub(super) const fn here(
+    name: &'static str,
+    arity: i64,
+    flags: &'static [&'static str],
+    keys: KeyPlaces,
+    group: &'static str,
+    summary: &'static str,
+    run: RunHere,
+) -> Command {
+    let (family, is_in_turn) = (Family::of(group), is_among(flags, IN_TURN));
+    Command { name, arity, flags, keys, group, family, summary, is_in_turn, here: Some(run), there: None }
+}
+
+pub(super) const fn there(
+    name: &'static str,
+    arity: i64,
+    flags: &'static [&'static str],
+    keys: KeyPlaces,
+    group: &'static str,
+    summary: &'static str,
+    run: RunThere,
+) -> Command {
+    let (family, is_in_turn) = (Family::of(group), is_among(flags, IN_TURN));
+    Command { name, arity, flags, keys, group, family, summary, is_in_turn, here: None, there: Some(run) }
+}
+
+/// Found out when the program is built: each command is asked for it.
+const fn is_among(flags: &[&str], wanted: &str) -> bool {
+    let mut at = 0;
+    while at < flags.len() {
+        if is_same(flags[at].as_bytes(), wanted.as_bytes()) {
+            return true;
+        }
+        at += 1;
+    }
+    false
+}
+
+/// It asks in several rounds, or everywhere: what the connection sent before is answered first, and what follows waits
+/// for it.
+pub(super) const IN_TURN: &str = "in-turn";
+
+/// It may be part of a transaction though it has no key.
+pub(super) const ANYWHERE: &str = "anywhere";
+
+/// It looks at all keys.
+pub(super) const ALL: &str = "all-keys";
+
+pub(super) const READ: &[&str] = &["readonly"];
+
+pub(super) const READ_IN_TURN: &[&str] = &["readonly", IN_TURN];
+
+pub(super) const WRITE_IN_TURN: &[&str] = &["write", "denyoom", IN_TURN];
+
+pub(super) const REMOVE_IN_TURN: &[&str] = &["write", IN_TURN];
+
+pub(super) const READ_FAST: &[&str] = &["readonly", "fast"];
+
+pub(super) const WRITE: &[&str] = &["write", "denyoom"];
+
+pub(super) const WRITE_FAST: &[&str] = &["write", "denyoom", "fast"];
+
+pub(super) const REMOVE: &[&str] = &["write"];
+
+pub(super) const REMOVE_FAST: &[&str] = &["write", "fast"];
+
+pub(super) const NO_KEYS: KeyPlaces = KeyPlaces::Fixed(0, 0, 0);
+
+pub(super) const ONE_KEY: KeyPlaces = KeyPlaces::Fixed(1, 1, 1);
+
+pub(super) const TWO_KEYS: KeyPlaces = KeyPlaces::Fixed(1, 2, 1);
+
+pub(super) const SECOND: KeyPlaces = KeyPlaces::Fixed(2, 2, 1);
+
+pub(super) const ALL_KEYS: KeyPlaces = KeyPlaces::Fixed(1, -1, 1);
+
+/// `numkeys key ..` behind the command's name.
+pub(super) const COUNTED: KeyPlaces = KeyPlaces::Counted { number: 1, first: false };
+
+/// The same behind one argument more.
+pub(super) const COUNTED_LATER: KeyPlaces = KeyPlaces::Counted { number: 2, first: false };
+
+pub(super) const ALL_BUT_LAST: KeyPlaces = KeyPlaces::Fixed(1, -2, 1);
+
+pub(super) const PAIRS: KeyPlaces = KeyPlaces::Fixed(1, -1, 2);
+
+/// Are these so many arguments?
+pub(super) fn takes(arity: i64, given: usize) -> bool {
+    let given = given as i64;
+    if arity >= 0 { given == arity } else { given >= -arity }
+}
+
+/// Why a command cannot be part of a transaction.
+pub(super) fn keyless(command: &Command) -> Reply {
+    Reply::error(format!(
+        "ERR {} has no key, and transactions and scripts are carried out where their keys are: send it by itself",
+        command.name
+    ))
+}
+
+/// The release of Redis whose clients' expectations are met.
+pub(crate) const REDIS_VERSION: &str = "7.2.4";
+
+/// The same, a byte for each part.
+pub(crate) const REDIS_VERSION_NUMBER: u32 = 0x0007_0204;

@@ -9,18 +9,20 @@ use std::sync::Arc;
 use replica::{Answer, ByteString, Operation};
 
 use crate::command::data::sorting::looks_elsewhere;
-use crate::command::dot::with::with_options;
-use crate::command::procedures::{self, Call};
-use crate::command::requests::{Asker, call_on, check_name, request};
+use crate::command::limits::check_name;
+use crate::command::requests::{Asker, call_on, request};
 use crate::command::scripting::{prepare_for_exec, with_time_to_run};
-use crate::command::{ALL_KEYS, ANYWHERE, Command, IN_TURN, KeyPlaces, NO_KEYS, find, here, keyless};
+use crate::command::spec::registry::find;
+use crate::command::spec::{ALL_KEYS, ANYWHERE, Command, IN_TURN, KeyPlaces, NO_KEYS, here, keyless};
 use crate::node::Node;
 use crate::node::budget::Budget;
 use crate::request::arguments::Arguments;
+use crate::request::call::{self, Call};
 use crate::request::error::refusal;
+use crate::request::options::with_options;
 use crate::request::session::{Session, Transaction, Watched};
+use crate::request::step::Step;
 use crate::resp::Reply;
-use crate::runtime::gather::Step;
 
 /// How large the commands of a transaction may be together.
 const TRANSACTION_BYTES: usize = 64 * 1024 * 1024;
@@ -206,7 +208,7 @@ fn watch(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> 
         let mut reply = Reply::ok();
         for (key, answer) in keys.into_iter().zip(answers) {
             let digest = match &answer {
-                Answer::Written(written) => match procedures::said(&written.said.0) {
+                Answer::Written(written) => match call::said(&written.said.0) {
                     Reply::Integer(digest) => Some(digest as u64),
                     _ => None,
                 },

@@ -8,14 +8,14 @@ use tokio::sync::mpsc::{Sender, channel};
 use tokio::sync::oneshot;
 
 use crate::acl::User;
-use crate::command::{self, authorize};
+use crate::command::{authorize, dispatch};
 use crate::http::problem::{Problem, refused};
 use crate::node::Node;
 use crate::node::budget::Budget;
 use crate::request::arguments::Arguments;
 use crate::request::session::Session;
+use crate::request::step::Step;
 use crate::resp::{Protocol, Reply};
-use crate::runtime::gather::Step;
 
 /// How many requests may wait for their turn.
 const WAITING_CALLS: usize = 1_024;
@@ -101,7 +101,7 @@ async fn carry_out(
     let mut replies = Vec::with_capacity(commands.len());
     for words in commands {
         let began = Instant::now();
-        let step = command::run(&Arguments::kept(&words), &mut session, node);
+        let step = dispatch::run(&Arguments::kept(&words), &mut session, node);
         // How long one waits says nothing of how long it takes.
         let waits = matches!(step, Step::Wait(_));
         replies.push(follow(step, node, asker).await);

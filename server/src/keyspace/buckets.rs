@@ -8,7 +8,7 @@ use std::sync::{Arc, PoisonError, RwLock};
 
 use replica::{Decisions, QuorumKind};
 
-use crate::request::session::Quorums;
+use crate::keyspace::quorums::Quorums;
 
 /// How many there may be: each request looks for its own among them.
 pub const MAX_BUCKETS: usize = 256;

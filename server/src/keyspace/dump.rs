@@ -9,11 +9,9 @@ use crdt::reading;
 use replica::{ByteString, CellId, CellKind, CellState, Failure, Found, Keys, Position, Write};
 use serde::{Deserialize, Serialize};
 
-use crate::command::requests::{check_cells_of, check_member, check_value};
 use crate::keyspace::stream::progress::Marks;
-use crate::keyspace::stream::{self, EntryId, group};
-use crate::node::Node;
-use crate::resp::{DoubleText, Reply, parse_integer};
+use crate::keyspace::stream::{EntryId, group};
+use crate::resp::{DoubleText, parse_integer};
 
 const MAGIC: &[u8; 4] = b"DOT1";
 
@@ -121,52 +119,6 @@ impl Dump {
             CellKind::Deadline | CellKind::Note => return None,
         };
         Some(Self { contents, deadline_ms: found.deadline_ms })
-    }
-
-    /// May it become that key here? Whatever made it, its parts are held to the limits of what clients write.
-    ///
-    /// # Errors
-    /// What to tell the client.
-    pub fn check(&self, key: &[u8], node: &Node) -> Result<(), Reply> {
-        let (mut cells, mut scores_are_numbers) = (1, true);
-        match &self.contents {
-            Contents::String(value) => check_value(node, &value.0)?,
-            Contents::Set(members) => {
-                cells = members.len();
-                members.iter().try_for_each(|member| check_member(node, &member.0))?;
-            }
-            Contents::Hash(fields) => {
-                cells = fields.len();
-                let both = |(field, value): &(ByteString, ByteString)| {
-                    check_member(node, &field.0).and_then(|()| check_value(node, &value.0))
-                };
-                fields.iter().try_for_each(both)?;
-            }
-            Contents::Sorted(members) => {
-                cells = members.len();
-                scores_are_numbers = members.iter().all(|(_, score)| !score.is_nan());
-                members.iter().try_for_each(|(member, _)| check_member(node, &member.0))?;
-            }
-            Contents::List(elements) => {
-                cells = elements.len();
-                elements.iter().try_for_each(|element| check_value(node, &element.0))?;
-            }
-            Contents::Stream(entries) => {
-                cells = entries.len();
-                let is_sound = |(name, fields): &(ByteString, ByteString)| {
-                    let is_entry = EntryId::from_name(&name.0).is_some() && stream::unpack(&fields.0).is_some();
-                    is_entry || group::note_beside_entries(&name.0).is_some()
-                };
-                if !entries.iter().all(is_sound) {
-                    return Err(Reply::error("ERR Bad data format"));
-                }
-                entries.iter().try_for_each(|(_, fields)| check_value(node, &fields.0))?;
-            }
-        }
-        if !scores_are_numbers {
-            return Err(Reply::error("ERR a score is not a number"));
-        }
-        check_cells_of(key, cells)
     }
 
     /// Puts it in the place of whatever is there; an empty one removes that. To be [checked](Self::check) before.

@@ -1,14 +1,10 @@
 //! Where somebody is reached: a host, by name or by address, and perhaps a port.
 
 use std::borrow::Cow;
-use std::fmt;
-use std::io;
 use std::net::{Ipv6Addr, SocketAddr, ToSocketAddrs as _};
 use std::str::FromStr;
 use std::time::{Duration, Instant};
-
-use crate::config::ServeOptions;
-use crate::error::Error;
+use std::{fmt, io};
 
 /// How long a name may be unknown: those of containers are known only some time after they have started.
 const NAME_TIME: Duration = Duration::from_secs(10);
@@ -102,29 +98,6 @@ impl Place {
     }
 }
 
-/// Where clients and other nodes are told to reach this one.
-pub(crate) fn advertised(
-    options: &ServeOptions,
-    clients: SocketAddr,
-    peers: SocketAddr,
-) -> Result<(SocketAddr, SocketAddr), Error> {
-    let resolve = |place: &Place, port: u16| {
-        let place = place.or_port(port);
-        place.resolve().map_err(|why| Error::Unresolved(place.to_string(), why))
-    };
-    let for_clients = options.advertise.as_ref().map_or(Ok(clients), |place| resolve(place, clients.port()))?;
-    let for_peers = match (&options.peer_advertise, &options.advertise) {
-        (Some(place), _) => resolve(place, peers.port())?,
-        (None, Some(_)) => SocketAddr::new(for_clients.ip(), peers.port()),
-        (None, None) => peers,
-    };
-    // Clients that are told no address take the one by which they have come.
-    if options.join.is_some() && for_peers.ip().is_unspecified() {
-        return Err(Error::NowhereToReach(for_peers));
-    }
-    Ok((for_clients, for_peers))
-}
-
 fn until_known<T>(limit: Duration, mut look_up: impl FnMut() -> io::Result<T>) -> io::Result<T> {
     let began = Instant::now();
     loop {
@@ -133,6 +106,24 @@ fn until_known<T>(limit: Duration, mut look_up: impl FnMut() -> io::Result<T>) -
             looked_up => return looked_up,
         }
     }
+}
+
+/// `HOST:PORT`, or a port on this machine. Of a name, the first IPv4 address is taken, or else the first address.
+///
+/// # Errors
+/// What is wrong with it.
+pub(crate) fn resolved(place: &str) -> Result<SocketAddr, String> {
+    let place = &*crate::net::address::with_host(place);
+    let no_address = match place.parse() {
+        Ok(address) => return Ok(address),
+        Err(why) if Place::with_port(place).is_err() => {
+            return Err(format!("{why}: it takes a host and a port, as in 127.0.0.1:6379"));
+        }
+        Err(why) => format!("{why}, and no name that is known here"),
+    };
+    let addresses: Vec<SocketAddr> = place.to_socket_addrs().map_err(|_| no_address.clone())?.collect();
+    let by_ipv4 = addresses.iter().find(|address| address.is_ipv4());
+    by_ipv4.or(addresses.first()).copied().ok_or(no_address)
 }
 
 #[cfg(test)]

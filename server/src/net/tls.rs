@@ -21,8 +21,9 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 use tokio_rustls::{TlsAcceptor, TlsConnector};
 
-use crate::config::resolved;
 use crate::error::Error;
+use crate::net::address::resolved;
+
 pub use certificates::Certificates;
 
 /// How long a client may take to agree on TLS.

@@ -4,22 +4,13 @@
 //! many requests, to several workers and nodes: [`Budget`] adds their answers up as they arrive, refuses the requests
 //! that have not started once it is spent, and checks the finished reply, which may repeat a value many times.
 
-use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicUsize};
 
-use replica::{Answer, Failure, Operation, Request};
-use tokio::sync::oneshot;
+use replica::{Answer, Failure};
 
-use crate::command::procedures::only_adds;
 use crate::node::Node;
-use crate::request::session_clock::{AT_ONCE, Seen};
 use crate::resp::Reply;
-use crate::runtime::worker::{ToWorker, worker_of};
-
-/// How many writes with replies of any size one command has in flight. Their replies are never dropped, so this bounds
-/// how far they exceed the budget.
-const CALLS_AT_ONCE: usize = 8;
 
 /// What one command has left of its memory budget.
 #[derive(Debug)]
@@ -96,37 +87,6 @@ impl Budget {
     ) -> Result<Vec<T>, Reply> {
         parts.map(|part| self.charge(size_bytes(&part)).map(|()| part)).collect()
     }
-
-    /// Sends one round of a command's requests from outside a worker's turn, [some at a time](window). Gives the
-    /// answers, and the budget for the next round.
-    pub(crate) async fn ask_all(self, seen: Option<&Seen>, node: &Node, requests: Vec<Request>) -> (Vec<Answer>, Self) {
-        let budget = Arc::new(self);
-        let ask = |mut request: Request| {
-            seen.into_iter().for_each(|seen| seen.demand(&mut request));
-            let ((waits, answer), partition) = (oneshot::channel(), request.partition);
-            let message = ToWorker::AskWithin { request, waits, budget: Arc::clone(&budget) };
-            node.tell(worker_of(partition, node.workers()), message);
-            (partition, answer)
-        };
-        let window = window(&requests);
-        let (mut answers, mut requests) = (Vec::with_capacity(requests.len()), requests.into_iter());
-        while requests.len() > 0 {
-            let asked: Vec<_> = requests.by_ref().take(window).map(ask).collect();
-            for (partition, answer) in asked {
-                // A worker ends only with the process.
-                let answer = answer.await.unwrap_or(Answer::Failed(Failure::NotAnOwner));
-                seen.into_iter().for_each(|seen| seen.learn(partition, &answer));
-                answers.push(answer);
-            }
-        }
-        (answers, budget.next_round())
-    }
-}
-
-/// How many of these requests are sent before their answers are awaited.
-pub(crate) fn window(requests: &[Request]) -> usize {
-    let may_say_much = |request: &Request| matches!(&request.operation, Operation::Write(write) if !only_adds(write));
-    if requests.len() > CALLS_AT_ONCE && requests.iter().any(may_say_much) { CALLS_AT_ONCE } else { AT_ONCE }
 }
 
 /// The value of `command-memory-bytes`.

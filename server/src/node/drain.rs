@@ -15,17 +15,10 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::time::{Duration, Instant};
 
-use replica::{ClusterAction, Gossip, LAST_WORDS_MS};
 use tokio::sync::watch;
 
 use crate::node::Node;
-
-/// How often the connections are counted.
-const LOOK_TIME: Duration = Duration::from_millis(5);
-/// How often the others are told that the node goes, while it answers what they have passed on to it.
-const GOODBYES: u32 = 5;
 
 /// How far the end has come.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -44,11 +37,11 @@ pub enum Stage {
 /// The end of a node, for whoever must know of it.
 #[derive(Debug)]
 pub struct Drain {
-    stage: watch::Sender<Stage>,
+    pub(crate) stage: watch::Sender<Stage>,
     /// Ports at which clients are let in.
-    doors: AtomicUsize,
+    pub(crate) doors: AtomicUsize,
     /// Connections over HTTP.
-    pages: AtomicUsize,
+    pub(crate) pages: AtomicUsize,
 }
 
 impl Default for Drain {
@@ -107,45 +100,4 @@ impl Drop for Counted {
     fn drop(&mut self) {
         (self.among)(&self.node.drain).fetch_sub(1, Ordering::Release);
     }
-}
-
-/// Ends what the node does for others. Everything that was answered may still have to reach the disk.
-pub(crate) async fn run(node: &Arc<Node>) {
-    let (began, limit) = (Instant::now(), Duration::from_millis(node.options.drain_ms));
-    let open = || node.clients.count() + node.drain.pages.load(Ordering::Acquire);
-    let connections = open();
-    tracing::info!(connections, limit_ms = node.options.drain_ms, "the node ends: what is under way is answered");
-    node.drain.stage.send_replace(Stage::Closing);
-    while node.drain.doors.load(Ordering::Acquire) > 0 && began.elapsed() < limit {
-        tokio::time::sleep(LOOK_TIME).await;
-    }
-    node.drain.stage.send_replace(Stage::Draining);
-    while open() > 0 && began.elapsed() < limit {
-        tokio::time::sleep(LOOK_TIME).await;
-    }
-    let (left, took_ms) = (open(), began.elapsed().as_millis() as u64);
-    if left > 0 {
-        tracing::warn!(connections = left, took_ms, "not everybody was answered within --drain-ms");
-    }
-    node.drain.stage.send_replace(Stage::Leaving);
-    // More than once: who is busy may not heed a single word of it.
-    for _ in 0..GOODBYES {
-        if say_goodbye(node) {
-            return;
-        }
-        tokio::time::sleep(Duration::from_millis(LAST_WORDS_MS / 2) / GOODBYES).await;
-    }
-}
-
-/// Tells the others that nobody is heard here any more; says whether there are none.
-fn say_goodbye(node: &Arc<Node>) -> bool {
-    let mut is_alone = true;
-    node.with_cluster(|cluster, _, out| {
-        let members = &cluster.view().members;
-        let word = Gossip::Beat { digest: cluster.digest(), hears_you: false };
-        let others = members.current().map(|(other, _)| *other).filter(|other| *other != node.id);
-        out.extend(others.map(|other| ClusterAction::Send(other, word.clone())));
-        is_alone = cluster.view().alive.len() < 2;
-    });
-    is_alone
 }

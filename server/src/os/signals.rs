@@ -3,14 +3,10 @@
 //! They are caught before the node says that it takes connections: whoever has read that may ask it to end at once, and
 //! a signal that nobody has caught ends a process without a word to anybody.
 
-use std::sync::Arc;
-
 use tokio::runtime::{Builder, Runtime};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
-use crate::command::admin::acl::reload as reload_acl;
 use crate::error::Error;
-use crate::node::Node;
 
 /// The signals, from when they were caught on.
 #[derive(Debug)]
@@ -47,8 +43,8 @@ impl Signals {
 /// SIGHUP, from when it was caught on. It is caught before the node starts, as recovery can take minutes.
 #[derive(Debug)]
 pub struct Hangups {
-    runtime: Runtime,
-    signal: Signal,
+    pub(crate) runtime: Runtime,
+    pub(crate) signal: Signal,
 }
 
 impl Hangups {
@@ -60,34 +56,5 @@ impl Hangups {
         let runtime = Builder::new_current_thread().enable_io().build().map_err(Error::Thread)?;
         let signal = runtime.block_on(async { signal(SignalKind::hangup()) }).map_err(Error::Thread)?;
         Ok(Self { runtime, signal })
-    }
-
-    /// Reloads the node's files at each SIGHUP, on a thread of its own.
-    ///
-    /// # Errors
-    /// [`Error::Thread`] if the thread cannot be started.
-    pub fn reload(mut self, node: Arc<Node>) -> Result<(), Error> {
-        let wait = move || {
-            while self.runtime.block_on(self.signal.recv()).is_some() {
-                reload(&node);
-            }
-        };
-        std::thread::Builder::new().name("reload".to_owned()).spawn(wait).map(drop).map_err(Error::Thread)
-    }
-}
-
-fn reload(node: &Node) {
-    match node.certificates.reload() {
-        Ok(true) => tracing::info!("SIGHUP: reloaded the certificates"),
-        Ok(false) if node.options.aclfile.is_none() => {
-            tracing::info!("SIGHUP: there are no certificates and no ACL file to reload")
-        }
-        Ok(false) => {}
-        Err(why) => tracing::error!("SIGHUP: keeping the current certificates: {why}"),
-    }
-    match node.options.aclfile.as_ref().map(|_| reload_acl(node)) {
-        Some(Ok(())) => tracing::info!("SIGHUP: reloaded the ACL file"),
-        Some(Err(why)) => tracing::error!("SIGHUP: keeping the current users: {why}"),
-        None => {}
     }
 }

@@ -22,7 +22,6 @@ use tokio::time::timeout;
 use crate::clients::pubsub::Topic;
 use crate::peer::SILENT_TIME;
 use crate::peer::fault::Faults;
-use crate::peer::handshake::GREETING_BYTES;
 use crate::peer::sequence::Sequence;
 
 /// The greatest frame: a key's state, or a batch of anti-entropy with one greatest value in it.
@@ -156,6 +155,9 @@ fn undecoded(why: postcard::Error) -> std::io::Error {
 pub(crate) fn invalid(why: impl Into<String>) -> std::io::Error {
     std::io::Error::new(std::io::ErrorKind::InvalidData, why.into())
 }
+
+/// A frame that greets is small.
+pub(super) const GREETING_BYTES: usize = 4_096;
 
 #[cfg(test)]
 mod tests {

@@ -20,8 +20,6 @@ use crate::peer::lane::Lane;
 pub(crate) const MAGIC: &[u8; 6] = b"DOTTED";
 /// The form of the greeting. (1 to 8 were versions of a protocol that had one greeting each.)
 pub(crate) const FORM: u8 = 9;
-/// A frame that greets is small.
-pub(super) const GREETING_BYTES: usize = 4_096;
 
 /// Versions of the protocol, from one on to another.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

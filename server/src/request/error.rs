@@ -3,8 +3,8 @@
 use replica::{Answer, Failure, StoreError};
 
 use crate::node::Node;
+use crate::request::step::Step;
 use crate::resp::Reply;
-use crate::runtime::gather::Step;
 
 /// What a command that is carried out at its keys comes to.
 pub(crate) type Done = Result<Reply, Refused>;

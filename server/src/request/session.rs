@@ -7,56 +7,17 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Instant;
 
-use replica::{ByteString, Context, QuorumKind, Receipt};
-use serde::{Deserialize, Serialize};
+use replica::{ByteString, Context, Receipt};
 
 use crate::acl::User;
-use crate::clients::pubsub::{Delivery, Messages, Subscriber, Topic};
-use crate::clients::{Client, tracking};
-use crate::command::admin::tracking::Choice as Tracking;
-use crate::command::dot::modes::Mode;
+use crate::clients::Client;
+use crate::clients::pubsub::{self, Delivery, Messages, Subscriber, Topic};
+use crate::clients::tracking::Own;
+use crate::keyspace::quorums::Quorums;
 use crate::node::Node;
 use crate::request::session_clock::Seen;
 use crate::resp::{Protocol, Reply};
 use crate::telemetry::latency::Family;
-
-/// What a connection, or one command, has chosen of quorums.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Quorums {
-    /// How many nodes must answer a read.
-    pub r: Option<u8>,
-    /// How many nodes must hold a write.
-    pub w: Option<u8>,
-    /// How many owners must answer a read.
-    pub pr: Option<u8>,
-    /// How many owners must hold a write.
-    pub pw: Option<u8>,
-    /// How many nodes must hold a write on disk.
-    pub dw: Option<u8>,
-    /// May others stand in for owners?
-    pub kind: Option<QuorumKind>,
-    /// Is what a read has found brought to as many as must answer, before it is answered?
-    pub write_back: bool,
-    /// After how long a request fails.
-    pub timeout_ms: Option<u32>,
-}
-
-impl Quorums {
-    /// These choices where there are any, else the others.
-    #[must_use]
-    pub fn or(self, other: Self) -> Self {
-        Self {
-            r: self.r.or(other.r),
-            w: self.w.or(other.w),
-            pr: self.pr.or(other.pr),
-            pw: self.pw.or(other.pw),
-            dw: self.dw.or(other.dw),
-            kind: self.kind.or(other.kind),
-            write_back: self.write_back || other.write_back,
-            timeout_ms: self.timeout_ms.or(other.timeout_ms),
-        }
-    }
-}
 
 /// The state of one connection.
 pub struct Session {
@@ -95,7 +56,7 @@ pub struct Session {
     /// Is it shown every command?
     pub monitors: bool,
     /// Is it told what of its reads is void?
-    pub tracking: Option<Tracking>,
+    pub tracking: Option<Choice>,
     /// It has said goodbye.
     pub closing: bool,
     /// What kind of command was its last.
@@ -329,7 +290,7 @@ impl Session {
         match self.protocol {
             Protocol::Resp3 => Some(delivery.into_reply()),
             Protocol::Resp2 => delivery.into_plain_reply(|| {
-                self.follows.get(&Topic::Channel).is_some_and(|channels| channels.contains(tracking::CHANNEL))
+                self.follows.get(&Topic::Channel).is_some_and(|channels| channels.contains(pubsub::CHANNEL))
             }),
         }
     }
@@ -339,4 +300,64 @@ impl Session {
     pub fn only_subscribes(&self) -> bool {
         self.protocol == Protocol::Resp2 && self.follows.values().any(|names| !names.is_empty())
     }
+}
+
+/// What a connection is shown.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Mode {
+    /// Replies alone.
+    #[default]
+    Off,
+    /// A push frame before each reply.
+    Push,
+    /// An attribute before each reply that is there.
+    Attr,
+    /// No reply where there are siblings.
+    Strict,
+}
+
+impl Mode {
+    pub(crate) fn name(self) -> &'static str {
+        match self {
+            Self::Off => "OFF",
+            Self::Push => "PUSH",
+            Self::Attr => "ATTR",
+            Self::Strict => "STRICT",
+        }
+    }
+}
+
+/// What a connection has chosen.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Choice {
+    pub(crate) which: Which,
+    pub(crate) prefixes: Vec<Vec<u8>>,
+    pub(crate) redirect: u64,
+    pub(crate) own: Own,
+    /// It has said of the next command whether its keys are kept.
+    pub(crate) caching: bool,
+}
+
+impl Choice {
+    pub(crate) fn takes_next(&self) -> bool {
+        match self.which {
+            Which::Read => true,
+            Which::OptIn => self.caching,
+            Which::OptOut => !self.caching,
+            Which::Broadcast => false,
+        }
+    }
+}
+
+/// Of which keys it is told.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Which {
+    /// Of those it reads.
+    Read,
+    /// Of those it reads behind CACHING YES.
+    OptIn,
+    /// Of those it reads, but not behind CACHING NO.
+    OptOut,
+    /// Of all that begin so.
+    Broadcast,
 }

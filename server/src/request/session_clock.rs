@@ -17,7 +17,6 @@ use replica::{Actor, Answer, Context, Dot, PartitionId, Request, Tells};
 use serde::{Deserialize, Serialize};
 
 use crate::node::Node;
-use crate::node::budget::Budget;
 
 /// How many questions of one command are under way at once: more would wait behind each other until nobody waits for them
 /// any longer, and everybody else behind them.
@@ -73,11 +72,6 @@ impl Seen {
             seen.iter().for_each(|seen| seen.learn(partition, &answer));
             answer
         }
-    }
-
-    /// Asks everything that a command has to ask, [some of it at a time](AT_ONCE).
-    pub async fn ask_all(seen: Option<&Self>, node: &Node, requests: Vec<Request>) -> Vec<Answer> {
-        Budget::of(node).ask_all(seen, node, requests).await.0
     }
 
     /// Its text.

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use replica::Objection;
+use replica::{Message, NodeId, Objection};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Notify;
@@ -18,14 +18,16 @@ use tokio_io_timeout::TimeoutReader;
 
 use crate::net::tls::Duplex;
 use crate::node::Node;
+use crate::node::faults::apply_faults;
+use crate::node::mailbox::{FromPeer, ToWorker, worker_of};
 use crate::os::file_limit;
 use crate::peer::credit::Credit;
 use crate::peer::frame::{FRAME_BYTES, PeerFrame, STRANGER_FRAME_BYTES, encode, invalid, read, read_greeting};
 use crate::peer::handshake::{FORM, Hello, MAGIC, Reply, Versions, Welcome, differences};
 use crate::peer::lane::Lane;
 use crate::peer::sequence::Sequence;
-use crate::peer::{GREETING_TIME, REDIAL_TIME, SAY_AGAIN_TIME, SILENT_TIME, apply_faults, tune};
-use crate::runtime::worker;
+use crate::peer::transit::HeldUp;
+use crate::peer::{GREETING_TIME, GUESTS, Owed, REDIAL_TIME, SAY_AGAIN_TIME, SILENT_TIME, tune};
 
 /// A peer that talks is noted as alive once in so many milliseconds.
 const NOTE_ALIVE_MS: u64 = 100;
@@ -34,8 +36,6 @@ const REACH_TIME: Duration = Duration::from_secs(1);
 /// So many strangers may be greeting at once; for one more the one who has been at it for longest has to go. A node says
 /// its greeting at once, so that hundreds who say nothing keep none away.
 const STRANGERS: usize = 256;
-/// So many connections of nodes that are no members (yet) are kept, and for so long.
-pub(crate) const GUESTS: usize = 1_024;
 const GUEST_TIME: Duration = Duration::from_secs(60);
 
 /// Takes the connections of other nodes.
@@ -281,7 +281,7 @@ async fn listen_to(
                 // What is large takes its time on a slow link, and nobody is taken for gone by it.
                 held_up.is_given_up &= hello.lane == Lane::Requests;
                 if !cut {
-                    worker::deliver(node, from, message, owed, held_up);
+                    deliver(node, from, message, owed, held_up);
                 }
             }
             _ if cut => continue,
@@ -379,6 +379,12 @@ fn in_words(objection: Objection, hello: &Hello) -> String {
             hello.node
         ),
     }
+}
+
+/// A message from another node, for the worker that has the partition.
+pub(crate) fn deliver(node: &Node, from: NodeId, message: Box<Message>, owed: Owed, held_up: HeldUp) {
+    let owner = worker_of(message.partition(), node.workers());
+    node.tell(owner, ToWorker::Peer(FromPeer { from, message, owed, since: std::time::Instant::now(), held_up }));
 }
 
 #[cfg(test)]

@@ -3,6 +3,11 @@
 //! Shared-nothing: a request for a partition of another worker travels to it as a message, and its answer back.
 //! What a turn writes goes to the disk thread in one piece when the turn is over, behind what it tells other nodes.
 
+mod bulk;
+pub(crate) mod event_loop;
+pub mod gather;
+mod settings;
+
 use std::cell::RefCell;
 use std::collections::{HashMap, VecDeque};
 use std::rc::Rc;
@@ -10,96 +15,28 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use replica::{
-    Action, Actor, Answer, Core, Event, Failure, Incarnation, Message, NodeId, Now, Operation, PARTITIONS, PartitionId,
-    Repeats, Request, RequestId, Settings, TICK_MS, Weight, Write,
+    Action, Actor, Answer, Core, Event, Failure, Message, NodeId, Now, Operation, PARTITIONS, PartitionId, Request,
+    RequestId, Write,
 };
-use tokio::net::TcpStream;
-use tokio::sync::mpsc::UnboundedReceiver;
 use tokio::sync::oneshot;
-use tokio_rustls::TlsAcceptor;
 
-use crate::clients::Seat;
 use crate::clients::admission::{Crowd, HELD_BYTES};
 use crate::command::procedures::Commands;
 use crate::error::Error;
-use crate::node::budget::{self, Budget};
-use crate::node::{self, Node};
+use crate::node::Node;
+use crate::node::budget::Budget;
+use crate::node::mailbox::{FromPeer, ToWorker, worker_of};
+use crate::os::clock;
 use crate::peer::transit::HeldUp;
 use crate::peer::{Owed, PeerFrame};
-use crate::runtime::connection;
-use crate::runtime::gather::Gather;
 use crate::runtime::throttle::Pace;
-use crate::storage::disk::{DiskView, Durability, Piece, Progress};
+use crate::runtime::worker::bulk::Bulk;
+use crate::runtime::worker::gather::Gather;
+use crate::runtime::worker::settings::settings;
+use crate::storage::disk::view::DiskView;
 
 /// How many messages one turn takes from the inbox.
 const TURN_MESSAGES: usize = 512;
-
-/// For how long messages of other nodes are looked at in a row, but for the last of them: what clients have sent waits
-/// behind them.
-const TURN_TIME: Duration = Duration::from_millis(5);
-
-/// For how long one turn looks at what can wait, but for one message, which may take longer.
-const TURN_OF_BULK: Duration = Duration::from_millis(1);
-
-/// While more is to be handed to the disk, one message that fills a replica is looked at for each piece that is written:
-/// what others write, and read of the same partitions, stands behind it there. The story: beside 120 MB that a node had missed, reads
-/// that asked it took 0.6 s.
-const BULK_STAGED_BYTES: usize = 1024 * 1024;
-
-const TICKS_PER_SECOND: u64 = 1_000 / TICK_MS;
-
-/// What reaches a worker from other threads. Bounded by what sends it: each connection has a limited number of
-/// requests under way, each peer link a limited queue.
-pub enum ToWorker {
-    /// For the replica core.
-    Event(Event),
-    /// From another node.
-    Peer(FromPeer),
-    /// From the disk thread.
-    Disk(Progress),
-    /// A request of another worker's connection.
-    Ask {
-        /// The request.
-        request: Request,
-        /// The worker that waits.
-        worker: usize,
-        /// What the answer must name.
-        id: RequestId,
-        /// The number of the connection.
-        client: Option<u64>,
-    },
-    /// A request of somebody outside the workers.
-    AskFromOutside {
-        /// The request.
-        request: Request,
-        /// Who waits.
-        waits: oneshot::Sender<Answer>,
-    },
-    /// The answer to a request this worker has passed on.
-    Answered {
-        /// Which request.
-        id: RequestId,
-        /// What came of it.
-        answer: Answer,
-        /// What it holds until it is taken.
-        weight: Weight,
-    },
-    /// A new connection, by TLS or not, and its place.
-    Accept(std::net::TcpStream, Option<TlsAcceptor>, Seat),
-    /// Mint under another incarnation.
-    Reincarnate(Incarnation),
-    /// The node ends: hand everything to the disk, and say so.
-    HandOver(oneshot::Sender<()>),
-    /// One of many requests of a command that runs outside a worker's turn.
-    AskWithin {
-        /// The request.
-        request: Request,
-        /// Receives the answer.
-        waits: oneshot::Sender<Answer>,
-        /// The command's memory budget, which the answer is charged against.
-        budget: Arc<Budget>,
-    },
-}
 
 /// Held by a worker: if it panics, as an application's own code may, the process ends. Its share of the partitions would
 /// answer nobody, while the others take the node for well.
@@ -113,55 +50,6 @@ impl Drop for Vital {
             );
             std::process::abort();
         }
-    }
-}
-
-/// A message from another node.
-pub struct FromPeer {
-    from: NodeId,
-    message: Box<Message>,
-    /// It has to hear when this is dealt with.
-    owed: Owed,
-    /// Since when it waits here.
-    since: Instant,
-    held_up: HeldUp,
-}
-
-/// What can wait, in the order in which it came: looked at when nothing else waits, or a turn is over.
-#[derive(Default)]
-struct Bulk {
-    /// What fills or repairs replicas here.
-    fills: VecDeque<FromPeer>,
-    /// What asks for much.
-    asks: VecDeque<FromPeer>,
-    /// Has the disk got on since something filled a replica?
-    is_disk_on: bool,
-    /// Did something fill a replica last?
-    has_filled: bool,
-}
-
-impl Bulk {
-    fn push(&mut self, sent: FromPeer) {
-        if sent.message.is_bulk() { &mut self.fills } else { &mut self.asks }.push_back(sent);
-    }
-
-    fn may_fill(&self, staged_bytes: usize) -> bool {
-        !self.fills.is_empty() && (self.is_disk_on || staged_bytes <= BULK_STAGED_BYTES)
-    }
-
-    fn has_any(&self, staged_bytes: usize) -> bool {
-        !self.asks.is_empty() || self.may_fill(staged_bytes)
-    }
-
-    /// One of each in turn, as far as the disk lets it.
-    fn next(&mut self, staged_bytes: usize) -> Option<FromPeer> {
-        let may_fill = self.may_fill(staged_bytes);
-        self.has_filled = may_fill && (!self.has_filled || self.asks.is_empty());
-        if !self.has_filled {
-            return self.asks.pop_front();
-        }
-        self.is_disk_on = false;
-        self.fills.pop_front()
     }
 }
 
@@ -220,12 +108,6 @@ pub struct Worker {
 #[derive(Clone)]
 pub struct WorkerRef(Rc<RefCell<Worker>>, Rc<Crowd>);
 
-/// The worker that has a partition.
-#[must_use]
-pub fn worker_of(partition: PartitionId, workers: usize) -> usize {
-    usize::from(partition.number()) % workers
-}
-
 impl Worker {
     fn new(index: usize, node: Arc<Node>) -> Result<Self, Error> {
         let disk = node.disk.view(index);
@@ -244,7 +126,7 @@ impl Worker {
             waiters: HashMap::default(),
             next_id: 0,
             started: Instant::now(),
-            wall: (Instant::now(), node::wall()),
+            wall: (Instant::now(), clock::wall()),
             actions: Vec::new(),
             answered: VecDeque::new(),
             settling: false,
@@ -435,39 +317,6 @@ impl Worker {
     }
 }
 
-fn settings(node: &Node) -> Settings {
-    let durability = match node.options.durability {
-        _ if node.options.promises_no_disk() => replica::Durability::Volatile,
-        Durability::Always => replica::Durability::Flushed,
-        Durability::Interval | Durability::None => replica::Durability::Applied,
-    };
-    let stand_in_bytes = node.config.stand_in_bytes.get() / node.workers() as u64;
-    let log_bytes = node.config.log_max_bytes.get() / node.workers() as u64;
-    let timeout_ms = node.config.timeout_ms.get();
-    let repeats_writes = repeats(node.config.retry_writes.get(), node.config.conditional_quorum.get() > 0);
-    let request_bytes = budget::limit(node);
-    Settings {
-        durability,
-        timeout_ms,
-        repeats_writes,
-        stand_in_bytes,
-        log_bytes,
-        request_bytes,
-        expiry_grace_ms: node.config.expiry_grace_ms.get(),
-        labels_ttls: node.peers.all_have(replica::Capabilities::LABELS),
-        ..Settings::default()
-    }
-}
-
-/// What `retry-writes` means. A removal that is done twice could free a lock that somebody else was given in between.
-fn repeats(retry_writes: u64, guards_locks: bool) -> Repeats {
-    match retry_writes {
-        1 if !guards_locks => Repeats::IfEnded,
-        2 if !guards_locks => Repeats::IfGone,
-        _ => Repeats::Never,
-    }
-}
-
 impl WorkerRef {
     /// The answer to a read of this moment that needs nobody else, and that this worker has the partition for.
     pub fn read_alone(&self, request: &Request, at: Instant) -> Option<Answer> {
@@ -541,186 +390,5 @@ impl WorkerRef {
             }
         }
         self.set_timer();
-    }
-
-    fn receive(&self, message: ToWorker) {
-        match message {
-            ToWorker::Event(event) => self.0.borrow_mut().handle(event),
-            ToWorker::Peer(sent) if sent.message.can_wait() => self.0.borrow_mut().bulk.push(sent),
-            ToWorker::Peer(sent) => self.0.borrow_mut().hear(sent),
-            ToWorker::Disk(progress) => {
-                let worker = &mut *self.0.borrow_mut();
-                worker.bulk.is_disk_on = true;
-                let (Progress::Readable(seq) | Progress::Flushed(seq)) = progress;
-                worker.disk.readable(seq);
-                if matches!(progress, Progress::Flushed(_)) {
-                    worker.handle(Event::Flushed(seq));
-                }
-            }
-            ToWorker::Ask { request, worker, id, client } => {
-                self.0.borrow_mut().ask(request, Waiter::Worker(worker, id), client);
-            }
-            ToWorker::AskFromOutside { request, waits } => {
-                self.0.borrow_mut().ask(request, Waiter::Outside(waits, None), None);
-            }
-            ToWorker::AskWithin { request, waits, budget } => {
-                self.0.borrow_mut().ask(request, Waiter::Outside(waits, Some(budget)), None);
-            }
-            ToWorker::Answered { id, answer, weight } => {
-                let worker = &mut *self.0.borrow_mut();
-                worker.answer(id, answer);
-                let was_full = worker.node.scales.bytes() >= HELD_BYTES;
-                drop(weight);
-                if was_full {
-                    // What was put off may begin.
-                    worker.node.tell_all(&Event::Due);
-                }
-            }
-            ToWorker::Accept(stream, tls, seat) => {
-                let (worker, node) = (self.clone(), Arc::clone(&self.0.borrow().node));
-                match TcpStream::from_std(stream) {
-                    Ok(stream) => drop(tokio::task::spawn_local(async move {
-                        let _seat = seat;
-                        connection::accept(stream, tls, worker, node).await;
-                    })),
-                    Err(why) => tracing::warn!("a connection could not be served: {why}"),
-                }
-            }
-            ToWorker::HandOver(done) => {
-                let worker = &mut *self.0.borrow_mut();
-                let rest = worker.disk.rest();
-                worker.node.peers.after_sending(move || {
-                    rest.into_iter().for_each(Piece::submit);
-                    // Whoever waited may have given up.
-                    let _ = done.send(());
-                });
-            }
-            ToWorker::Reincarnate(incarnation) => self.0.borrow_mut().handle(Event::Reincarnate(incarnation)),
-        }
-    }
-
-    /// Looks at what can wait: at one message at least, and at more as long as nothing else has come.
-    fn take_bulk(&self, inbox: &UnboundedReceiver<ToWorker>) {
-        let until = Instant::now() + TURN_OF_BULK;
-        let worker = &mut *self.0.borrow_mut();
-        while let Some(sent) = worker.bulk.next(worker.disk.staged_bytes()) {
-            worker.hear(sent);
-            if !inbox.is_empty() || Instant::now() > until {
-                break;
-            }
-        }
-    }
-
-    /// Lets the connections have their turn, if they have had none for so long.
-    async fn give_way(&self, since: &mut Instant) {
-        if since.elapsed() > TURN_TIME {
-            self.end_turn();
-            tokio::task::yield_now().await;
-            *since = Instant::now();
-        }
-    }
-
-    fn has_bulk(&self) -> bool {
-        let worker = self.0.borrow();
-        worker.bulk.has_any(worker.disk.staged_bytes())
-    }
-
-    fn tick(&self) {
-        let worker = &mut *self.0.borrow_mut();
-        worker.wall = (Instant::now(), node::wall());
-        worker.ticks += 1;
-        if worker.ticks.is_multiple_of(TICKS_PER_SECOND) {
-            if worker.index == 0 {
-                worker.node.stats.note_second();
-                while worker.node.clients.keep_within(worker.node.config.clients_bytes.get()) {
-                    worker.node.stats.evict_client();
-                }
-            }
-            let config = &worker.node.config;
-            let limit = Duration::from_millis(config.stream_latency_ms.get());
-            worker.pace.follow(
-                &worker.node.latencies,
-                worker.core.take_streamed(),
-                limit,
-                config.stream_bytes_per_s.get(),
-            );
-        }
-        let stream_bytes_per_s = worker.pace.bytes_per_s() / worker.node.workers() as u64;
-        worker.core.set(Settings { stream_bytes_per_s, ..settings(&worker.node) });
-        worker.handle(Event::Tick);
-        worker.node.stats.end_keys(worker.core.take_ended_keys());
-        worker.node.stats.hedge(worker.core.take_hedges());
-        let standing = worker.core.take_standing();
-        worker.node.peers.note_standing(std::mem::replace(&mut worker.standing_bytes, standing.bytes), standing);
-        worker.node.scrubs.note(worker.index, worker.core.scrubs());
-    }
-}
-
-/// Runs a worker on this thread until the process ends.
-pub(crate) async fn run(
-    index: usize,
-    node: Arc<Node>,
-    mut inbox: UnboundedReceiver<ToWorker>,
-    ready: impl FnOnce(),
-) -> Result<(), Error> {
-    let worker = WorkerRef(Rc::new(RefCell::new(Worker::new(index, node)?)), Rc::default());
-    ready();
-    let mut ticks = tokio::time::interval(Duration::from_millis(TICK_MS));
-    ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Skip);
-    let mut turn = Vec::with_capacity(TURN_MESSAGES);
-    // Since when the connections have had no turn.
-    let mut since = Instant::now();
-    loop {
-        let waits = inbox.is_empty();
-        let is_tick = tokio::select! {
-            taken = inbox.recv_many(&mut turn, TURN_MESSAGES) => {
-                if taken == 0 {
-                    return Ok(());
-                }
-                false
-            }
-            due = ticks.tick() => {
-                let now = Instant::now();
-                worker.crowd().tick(now, now.saturating_duration_since(due.into_std()));
-                true
-            }
-            // The connections have their turn before it.
-            () = tokio::task::yield_now(), if worker.has_bulk() => false,
-        };
-        if waits {
-            since = Instant::now();
-        }
-        if is_tick {
-            worker.tick();
-        }
-        for message in turn.drain(..) {
-            worker.receive(message);
-            worker.give_way(&mut since).await;
-        }
-        worker.take_bulk(&inbox);
-        worker.end_turn();
-        // Where there is always something in the inbox, nothing above has waited.
-        worker.give_way(&mut since).await;
-    }
-}
-
-/// A message from another node, for the worker that has the partition.
-pub(crate) fn deliver(node: &Node, from: NodeId, message: Box<Message>, owed: Owed, held_up: HeldUp) {
-    let owner = worker_of(message.partition(), node.workers());
-    node.tell(owner, ToWorker::Peer(FromPeer { from, message, owed, since: Instant::now(), held_up }));
-}
-
-#[cfg(test)]
-mod tests {
-    use super::repeats;
-    use replica::Repeats;
-
-    #[test]
-    fn no_write_is_repeated_where_locks_ask_a_quorum() {
-        assert_eq!(
-            [0, 1, 2].map(|setting| repeats(setting, false)),
-            [Repeats::Never, Repeats::IfEnded, Repeats::IfGone]
-        );
-        assert_eq!([0, 1, 2].map(|setting| repeats(setting, true)), [Repeats::Never; 3]);
     }
 }

@@ -2,31 +2,18 @@
 
 use std::sync::Arc;
 
-use futures_util::StreamExt as _;
-use futures_util::stream::FuturesUnordered;
 use replica::{
     Answer, Application, ByteString, Failure, Mapped, Operation, PartitionId, Quorum, Read, Request, Service, Step,
     Sweep, Write,
 };
-use tokio::sync::oneshot;
 
 use crate::command::map_reduce::{Job, What};
-use crate::command::procedures::{self, Call, Commands};
 use crate::keyspace::slots::ONLY_SLOT;
 use crate::node::Node;
+use crate::request::call::{self, Call};
 use crate::resp::Reply;
-use crate::runtime::worker::{self, ToWorker};
 
 impl Node {
-    /// Asks the replicas, as a client's command does; from any thread and runtime.
-    pub fn ask(&self, request: Request) -> impl Future<Output = Answer> + Send + use<> {
-        let (waits, answer) = oneshot::channel();
-        let worker = worker::worker_of(request.partition, self.workers());
-        self.tell(worker, ToWorker::AskFromOutside { request, waits });
-        // A worker ends only with the process.
-        async move { answer.await.unwrap_or(Answer::Failed(Failure::NotAnOwner)) }
-    }
-
     /// Carries out a command of one's own application on this node's cluster.
     ///
     /// ```
@@ -196,7 +183,7 @@ impl Node {
                 Answer::Found(found) if is_call => &mut found.said,
                 _ => return answer,
             };
-            match procedures::said(&said.0) {
+            match call::said(&said.0) {
                 Reply::Bulk(own) => *said = ByteString(own.to_vec()),
                 _ => return Answer::Failed(Failure::NotUnderstood),
             }
@@ -266,25 +253,5 @@ impl Node {
         let job = Job { pattern: None, what: What::Own(job.into()) };
         let sweep = self.carry_out(&job, on_progress).await?;
         Ok(sweep.results().map(|(name, value)| (name.clone(), value.clone())).collect())
-    }
-
-    /// Does a job at every key of the cluster.
-    pub(crate) async fn carry_out(
-        self: &Arc<Self>,
-        job: &Job,
-        mut on_progress: impl FnMut(&Sweep),
-    ) -> Result<Sweep, Failure> {
-        let (mut sweep, commands) = (Sweep::new(job.encode(), PartitionId::all()), Commands::of(self));
-        let mut under_way = FuturesUnordered::new();
-        loop {
-            while let Some((id, request)) = sweep.next_request() {
-                let answer = self.ask(request);
-                under_way.push(async move { (id, answer.await) });
-            }
-            let Some((id, answer)) = under_way.next().await else { break };
-            sweep.answered(id, answer, &commands)?;
-            on_progress(&sweep);
-        }
-        Ok(sweep)
     }
 }

@@ -5,7 +5,7 @@ use std::net::{SocketAddr, TcpListener};
 use std::sync::Arc;
 use std::time::Duration;
 
-use replica::{BEAT_MS, NodeId};
+use replica::NodeId;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio::sync::Semaphore;
@@ -14,12 +14,13 @@ use tokio::time::timeout;
 
 use crate::error::Error;
 use crate::net::address::Place;
-use crate::net::tls::certificates::look_after_certificates;
+use crate::node::Node;
 use crate::node::drain::{Drain, Stage};
-use crate::node::{Node, holdings};
+use crate::node::mailbox::ToWorker;
+use crate::node::ready::{CONTACT_TIME, wait_for_contact, wait_for_decisions};
 use crate::os::file_limit;
-use crate::runtime::worker::ToWorker;
 use crate::runtime::{dial, listen};
+use crate::serve::tasks::{self, beat, look_after_certificates};
 
 /// What a client of another machine is told where it may not be.
 const DENIED: &[u8] = b"-DENIED this node asks for no password and so takes connections of its own machine only: \
@@ -30,10 +31,6 @@ const FULL: &[u8] = b"-ERR max number of clients reached\r\n";
 /// has sent is unread takes back what it was told.
 const LINGERING: usize = 64;
 const LINGER_TIME: Duration = Duration::from_secs(1);
-/// How often a node that starts looks whether it hears the others.
-const CONTACT_TIME: Duration = Duration::from_millis(5);
-/// For how long a node that has joined waits at most to hear what was decided; and how often it says that it waits.
-const DECISIONS_MS: u64 = 10_000;
 
 /// What the first worker's thread drives beside its core.
 pub(crate) struct Network {
@@ -54,7 +51,7 @@ pub(crate) async fn start_network(node: &Arc<Node>, network: Network) -> Result<
     tokio::task::spawn_local(listen::accept(peers, Arc::clone(node)));
     tokio::task::spawn_local(dial::keep_links(wanted, Arc::clone(node), peer_address));
     tokio::task::spawn_local(beat(Arc::clone(node)));
-    tokio::task::spawn_local(holdings::announce(Arc::clone(node)));
+    tokio::task::spawn_local(tasks::announce(Arc::clone(node)));
     tokio::task::spawn_local(look_after_certificates(Arc::clone(node)));
     if let Some(place) = &node.options.join {
         join(place, node, peer_address).await?;
@@ -105,58 +102,6 @@ async fn join(place: &Place, node: &Node, own: SocketAddr) -> Result<(), Error> 
         () = hears_others => {}
     }
     Ok(())
-}
-
-/// A node that has just started has heard nobody: what it was asked for would fail though everybody is there. Clients
-/// wait for the others to be heard, if they are, before the first command is taken.
-pub(crate) async fn wait_for_contact(node: &Node) {
-    let is_in_contact = || {
-        let view = node.view();
-        let knows_others = node.options.join.is_none() || view.members.current().count() > 1;
-        knows_others && view.members.current().all(|(other, _)| view.alive.contains(other))
-    };
-    // What one is told that must not go on would be lost.
-    while node.peers.is_objected_to() || (!is_in_contact() && node.now_ms() < replica::SILENCE_MS) {
-        tokio::time::sleep(CONTACT_TIME).await;
-    }
-}
-
-/// A node that has just joined does not know what the cluster has decided, where keys are among it. (In one that was begun
-/// by a release that decided nothing, there is nothing to know.)
-pub(crate) async fn wait_for_decisions(node: &Node) {
-    let (began, mut said_ms) = (node.now_ms(), node.now_ms());
-    while node.options.join.is_some()
-        && !node.slots.are_one()
-        && node.cluster(|cluster| cluster.decisions().is_empty())
-        && (node.view().members.current().count() < 2 || node.now_ms() < began + DECISIONS_MS)
-    {
-        tokio::time::sleep(CONTACT_TIME).await;
-        if node.now_ms() >= said_ms + DECISIONS_MS && node.view().members.current().count() < 2 {
-            said_ms = node.now_ms();
-            tracing::warn!(
-                "clients wait: this node has not heard of the others of the cluster yet that it is to join; it may not reach them where they say that they listen (--peer-advertise)"
-            );
-        }
-    }
-    if node.options.one_slot && !node.slots.are_one() {
-        tracing::warn!(
-            "--one-slot is nothing here: it is decided by the first node of a cluster, before there are keys"
-        );
-    }
-}
-
-async fn beat(node: Arc<Node>) {
-    let mut beats = tokio::time::interval(Duration::from_millis(BEAT_MS));
-    beats.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
-    loop {
-        beats.tick().await;
-        node.with_cluster(|cluster, now, out| {
-            // Nobody is told that it is there once the others have been told that it goes.
-            if !node.drain.is_leaving() {
-                cluster.tick(now, out);
-            }
-        });
-    }
 }
 
 /// Takes clients until the node ends; then the port is closed.

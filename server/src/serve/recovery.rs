@@ -11,10 +11,9 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use clap::ValueEnum;
 use replica::{Actor, Batch, BatchSeq, Core, Decisions, Members, PartitionId, PartitionSet, Presence, Settings};
 
-use crate::config::ServeOptions;
+use crate::config::{ServeOptions, WhenDamaged};
 use crate::error::Error;
 use crate::node::Node;
 use crate::storage::disk::Disk;
@@ -29,20 +28,6 @@ const PROGRESS_TIME: Duration = Duration::from_secs(2);
 
 /// How many keys are named that have lost something.
 const NAMED_KEYS: usize = 20;
-
-/// What to do about damaged records.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
-pub enum WhenDamaged {
-    /// Set them aside. What other members hold comes from them; of the rest, whatever can be read is kept, and the loss
-    /// is named.
-    #[default]
-    Recover,
-    /// Set them aside and keep all that can be read of them, whatever others hold: for when the others are gone for
-    /// good.
-    Repair,
-    /// Leave them as they are, and do not start.
-    Refuse,
-}
 
 /// A node's records, ready.
 pub(crate) struct Opened {

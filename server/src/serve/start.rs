@@ -22,6 +22,7 @@ use crate::clients::notifications::Notifications;
 use crate::clients::pause::Pause;
 use crate::clients::pubsub::PubSub;
 use crate::clients::tracking::Tracking;
+use crate::command::dispatch;
 use crate::config::{Config, Placement, ServeOptions, check_label};
 use crate::error::Error;
 use crate::http::{self, Door};
@@ -33,19 +34,22 @@ use crate::keyspace::slots::{self, Slots};
 use crate::keyspace::stream::LastGiven;
 use crate::keyspace::stream::progress::Searches;
 use crate::keyspace::token::{self, Seals};
-use crate::net::address::advertised;
+use crate::net::address::Place;
 use crate::net::tls::Certificates;
 use crate::node::drain::Drain;
 use crate::node::holdings::Holdings;
+use crate::node::mailbox::ToWorker;
 use crate::node::{Node, Running};
 use crate::peer::Peers;
-use crate::runtime::worker::{self, ToWorker};
+use crate::runtime::connection;
+use crate::runtime::worker::{self, event_loop};
 use crate::serve::network::{Network, start_network};
 use crate::serve::recovery;
+use crate::serve::tasks::scrub_files;
 use crate::storage::disk::{self, Disk, Durability};
 use crate::storage::identity::{self, Identity};
 use crate::storage::node_file::Nameplate;
-use crate::storage::scrub::{Scrubs, scrub_files};
+use crate::storage::scrub::Scrubs;
 use crate::telemetry::latency::Latencies;
 use crate::telemetry::slow_log::SlowLog;
 use crate::telemetry::stats::Stats;
@@ -56,6 +60,17 @@ const PEER_PORT_OFFSET: u16 = 10_000;
 const WAITING_CONNECTIONS: i32 = 1_024;
 /// With less room on its disk a node says so when it starts.
 const LITTLE_ROOM_BYTES: u64 = 512 * 1024 * 1024;
+
+impl Acl {
+    /// As the flags say: the user `default` with `--requirepass`, if there is one, and what `--aclfile` has.
+    ///
+    /// # Errors
+    /// [`Error::Acl`] with the line of the file; [`Error::Setting`] if it lets everybody in though a password is given.
+    pub fn new(options: &ServeOptions) -> Result<Self, Error> {
+        dispatch::install();
+        Self::open(options)
+    }
+}
 
 impl Node {
     /// Starts a node and returns when it takes connections.
@@ -289,7 +304,8 @@ fn start_threads(node: &Arc<Node>, outlets: Vec<UnboundedReceiver<ToWorker>>, ne
                     return drop(started.send(Err(error)));
                 }
                 let ready = started.clone();
-                let running = worker::run(index, node, outlet, move || drop(ready.send(Ok(()))));
+                let running =
+                    event_loop::run(index, node, outlet, connection::accept, move || drop(ready.send(Ok(()))));
                 if let Err(error) = running.await {
                     drop(started.send(Err(error)));
                 }
@@ -301,4 +317,27 @@ fn start_threads(node: &Arc<Node>, outlets: Vec<UnboundedReceiver<ToWorker>>, ne
         starts.recv().unwrap_or(Ok(()))?;
     }
     Ok(())
+}
+
+/// Where clients and other nodes are told to reach this one.
+pub(crate) fn advertised(
+    options: &ServeOptions,
+    clients: SocketAddr,
+    peers: SocketAddr,
+) -> Result<(SocketAddr, SocketAddr), Error> {
+    let resolve = |place: &Place, port: u16| {
+        let place = place.or_port(port);
+        place.resolve().map_err(|why| Error::Unresolved(place.to_string(), why))
+    };
+    let for_clients = options.advertise.as_ref().map_or(Ok(clients), |place| resolve(place, clients.port()))?;
+    let for_peers = match (&options.peer_advertise, &options.advertise) {
+        (Some(place), _) => resolve(place, peers.port())?,
+        (None, Some(_)) => SocketAddr::new(for_clients.ip(), peers.port()),
+        (None, None) => peers,
+    };
+    // Clients that are told no address take the one by which they have come.
+    if options.join.is_some() && for_peers.ip().is_unspecified() {
+        return Err(Error::NowhereToReach(for_peers));
+    }
+    Ok((for_clients, for_peers))
 }

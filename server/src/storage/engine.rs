@@ -248,7 +248,7 @@ pub fn open(kind: EngineKind, directory: &Path) -> Result<Arc<dyn Engine>, Error
 fn make(kind: EngineKind, directory: &Path, path: &Path) -> Result<(), Error> {
     let draft = beside(path, ".new");
     let io_failed = |why| Error::Directory(path.to_owned(), why);
-    repair::remove(&draft).map_err(io_failed)?;
+    unreadable::remove(&draft).map_err(io_failed)?;
     let ledger = Ledger::create(&draft)?;
     open_raw(kind, &draft)
         .and_then(|engine| Checked::open(engine, ledger, &draft))
@@ -328,4 +328,16 @@ fn beside(path: &Path, ending: &str) -> PathBuf {
     let mut name = path.file_name().unwrap_or_default().to_owned();
     name.push(ending);
     path.with_file_name(name)
+}
+
+impl Error {
+    /// What an engine said of the records there.
+    pub(crate) fn of_records(path: &Path, error: EngineError) -> Self {
+        let path = path.to_owned();
+        match error {
+            EngineError::Damaged(why) => Error::DamagedData { path, why },
+            EngineError::Full(why) => Error::Full { path, why },
+            EngineError::Failed(why) => Error::Records { path, why },
+        }
+    }
 }

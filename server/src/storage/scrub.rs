@@ -1,14 +1,10 @@
 //! The scrubs of a node: how far the workers are with their records, and a thread that reads the files below them.
 
 use std::sync::atomic::{AtomicU16, Ordering};
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use replica::{PARTITIONS, Settings};
-
-use crate::error::Error;
-use crate::node::Node;
-use crate::storage::engine::EngineError;
+use replica::PARTITIONS;
 
 /// Of a worker that has read everything, and rests.
 const RESTS: u16 = u16::MAX;
@@ -21,37 +17,18 @@ pub(crate) struct Scrubs {
     has_begun: Condvar,
 }
 
-/// Has the files read when a scrub is asked for, and as often and as slowly as a worker reads its records. (At the start
-/// they have just been.)
-pub(crate) fn scrub_files(node: Arc<Node>) -> Result<(), Error> {
-    let Settings { scrub_every_ms, scrub_bytes_per_s, .. } = Settings::default();
-    let mut pace = move |bytes| std::thread::sleep(Duration::from_secs_f64(bytes as f64 / scrub_bytes_per_s as f64));
-    let reading = move || {
-        loop {
-            node.scrubs.rest(Duration::from_millis(scrub_every_ms));
-            match node.disk.scrub(&mut pace) {
-                // The engine has said so, and remembers it.
-                Ok(()) | Err(EngineError::Damaged(_)) => {}
-                Err(why) => tracing::error!("the scrub could not read the files of the records: {why}"),
-            }
-            *node.scrubs.reads_files() = false;
-        }
-    };
-    std::thread::Builder::new().name("scrub".to_owned()).spawn(reading).map(drop).map_err(Error::Thread)
-}
-
 impl Scrubs {
     pub(crate) fn new(workers: usize) -> Self {
         let workers = (0..workers).map(|_| AtomicU16::new(0)).collect();
         Self { workers, reads_files: Mutex::new(false), has_begun: Condvar::new() }
     }
 
-    fn reads_files(&self) -> MutexGuard<'_, bool> {
+    pub(crate) fn reads_files(&self) -> MutexGuard<'_, bool> {
         self.reads_files.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Returns when the files are to be read: after so long, unless somebody asks for it before.
-    fn rest(&self, longest: Duration) {
+    pub(crate) fn rest(&self, longest: Duration) {
         let woken = self.has_begun.wait_timeout_while(self.reads_files(), longest, |reads| !*reads);
         *woken.unwrap_or_else(PoisonError::into_inner).0 = true;
     }

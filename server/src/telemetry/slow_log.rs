@@ -42,7 +42,7 @@ impl SlowLog {
         let shown = |argument: &Vec<u8>| argument[..argument.len().min(ARGUMENT_BYTES)].to_vec();
         let command = command.iter().take(ARGUMENTS).map(shown).collect();
         self.with(|log| {
-            let at_s = crate::node::wall_ms() / 1_000;
+            let at_s = crate::os::clock::wall_ms() / 1_000;
             log.entries.push_front(Entry { id: log.next, at_s, took, command, address: address.to_owned(), name });
             log.next += 1;
             log.entries.truncate(ENTRIES);

@@ -3,7 +3,8 @@
 use std::collections::BTreeMap;
 
 use crate::core::coordinate::{Awaited, Pending, Task};
-use crate::core::{Action, Core, Held, Step, Until};
+use crate::core::durability::{Held, Until};
+use crate::core::{Action, Core, Step};
 use crate::id::NodeId;
 use crate::message::{Message, Ticket};
 use crate::operation::{ByteString, Failure, OwnerReport};

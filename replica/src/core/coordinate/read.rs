@@ -9,7 +9,9 @@ use crdt::rules::number;
 use crate::context::Context;
 use crate::core::coordinate::session::Bringing;
 use crate::core::coordinate::{Awaited, Pending, Share, Task};
-use crate::core::{Core, Now, Step, Until};
+use crate::core::durability::Until;
+use crate::core::{Core, Now, Step};
+use crate::error::StoreError;
 use crate::id::{Actor, Dot, NodeId, PartitionId};
 use crate::message::{KeyState, Ticket};
 use crate::model::place::{CellId, CellKind};
@@ -18,7 +20,7 @@ use crate::partition::procedure::Procedures;
 use crate::partition::{KeyView, Moment, Partition};
 use crate::quorum::{Holder, Medium, Need, Part, Receipt, Verdict};
 use crate::record::CellState;
-use crate::store::{Edits, Store, StoreError, Txn};
+use crate::store::{Edits, Store, Txn};
 
 /// A read that waits for other nodes.
 #[derive(Debug)]

@@ -9,7 +9,8 @@
 //! It rests on this: whatever a session is shown, the clock it is told counts. So it waits where cells are ahead of it.
 
 use crate::context::Context;
-use crate::core::{Core, Origin, Step, TICK_MS, Until};
+use crate::core::durability::Until;
+use crate::core::{Core, Origin, Step, TICK_MS};
 use crate::id::{NodeId, PartitionId};
 use crate::operation::{Answer, Failure, Found, Operation, Request};
 use crate::quorum::{Holder, Medium, Need, Part, Receipt, Verdict};

@@ -7,13 +7,14 @@ use rustls::crypto::ring;
 
 use crate::acl::{CATEGORIES, Catalog, User, Wanted};
 use crate::clients::pubsub::Topic;
+use crate::command::authorize;
 use crate::command::spec::subcommands::begin_sub;
-use crate::command::{Command, NO_KEYS, authorize, here};
+use crate::command::spec::{Command, NO_KEYS, here};
 use crate::node::Node;
 use crate::request::arguments::Arguments;
 use crate::request::session::Session;
+use crate::request::step::Step;
 use crate::resp::{Reply, parse_integer};
-use crate::runtime::gather::Step;
 
 /// How many refusals ACL LOG shows if nothing is said.
 const LOG_ENTRIES: i64 = 10;
@@ -195,7 +196,8 @@ fn dry_run(arguments: &Arguments<'_>, node: &Node) -> Reply {
         return Reply::error(format!("ERR User '{name}' not found"));
     };
     let asked = arguments.after(3);
-    let Some(command) = crate::command::find(asked.get(0)).filter(|command| authorize::is_whole(command, &asked))
+    let Some(command) =
+        crate::command::spec::registry::find(asked.get(0)).filter(|command| authorize::is_whole(command, &asked))
     else {
         return Reply::error(format!("ERR Command '{}' not found", asked.text(0)));
     };

@@ -7,13 +7,13 @@ use std::sync::Arc;
 use replica::{Member, NodeId, Operation, PartitionId, View};
 
 use crate::command::requests::request;
-use crate::command::{Command, NO_KEYS, READ_FAST, here};
+use crate::command::spec::{Command, NO_KEYS, READ_FAST, here};
 use crate::node::Node;
 use crate::request::arguments::Arguments;
 use crate::request::error::refusal;
 use crate::request::session::Session;
+use crate::request::step::Step;
 use crate::resp::{Reply, parse_integer};
-use crate::runtime::gather::Step;
 
 const GROUP: &str = "cluster";
 

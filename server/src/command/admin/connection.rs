@@ -7,14 +7,14 @@ use crate::acl::Occasion;
 use crate::clients::ClientType;
 use crate::clients::pause::Paused;
 use crate::command::admin::tracking;
-use crate::command::dot::modes::Mode;
+use crate::command::authorize;
 use crate::command::spec::subcommands::begin_sub;
-use crate::command::{ANYWHERE, Command, NO_KEYS, authorize, here};
+use crate::command::spec::{ANYWHERE, Command, NO_KEYS, here};
 use crate::node::Node;
 use crate::request::arguments::Arguments;
-use crate::request::session::{Replies, Session};
+use crate::request::session::{Mode, Replies, Session};
+use crate::request::step::Step;
 use crate::resp::{Protocol, Reply, parse_integer};
-use crate::runtime::gather::Step;
 
 const GROUP: &str = "connection";
 const CLIENT_NAME_BYTES: usize = 1_024;
@@ -103,7 +103,7 @@ fn hello(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> 
     session.describe();
     Reply::map([
         (Reply::copied(b"server"), Reply::copied(b"redis")),
-        (Reply::copied(b"version"), Reply::copied(crate::command::admin::server::REDIS_VERSION.as_bytes())),
+        (Reply::copied(b"version"), Reply::copied(crate::command::spec::REDIS_VERSION.as_bytes())),
         (Reply::copied(b"proto"), Reply::Integer(protocol.version())),
         (Reply::copied(b"id"), Reply::Integer(session.id as i64)),
         (Reply::copied(b"mode"), Reply::copied(b"standalone")),

@@ -4,15 +4,15 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use crate::clients::pubsub::Topic;
-use crate::command::requests::check_name;
-use crate::command::{ALL_KEYS, ANYWHERE, Command, IN_TURN, NO_KEYS, ONE_KEY, here};
+use crate::command::limits::check_name;
+use crate::command::spec::{ALL_KEYS, ANYWHERE, Command, IN_TURN, NO_KEYS, ONE_KEY, here};
 use crate::glob;
 use crate::keyspace::merge_report;
 use crate::node::Node;
 use crate::request::arguments::Arguments;
 use crate::request::session::{Session, kept_bytes};
+use crate::request::step::Step;
 use crate::resp::Reply;
-use crate::runtime::gather::Step;
 
 pub(crate) static COMMANDS: &[Command] = &[
     here(
@@ -199,5 +199,5 @@ fn tell(arguments: &Arguments<'_>, node: &Arc<Node>, topic: Topic) -> Step {
     if let Err(refused) = check_name(node, channel) {
         return refused.into();
     }
-    crate::clients::pubsub::publish(node, topic, channel, payload).map_or_else(|refused| refused, Reply::count).into()
+    crate::node::publish::publish(node, topic, channel, payload).map_or_else(|refused| refused, Reply::count).into()
 }

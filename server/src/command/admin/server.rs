@@ -10,22 +10,19 @@ use crate::clients::pubsub::Topic;
 use crate::command::data::keys::counted;
 use crate::command::requests::everywhere_nearby;
 use crate::command::spec::categories::{self, find_either};
+use crate::command::spec::registry::{all, find};
 use crate::command::spec::subcommands::{Subcommand, subcommands};
-use crate::command::{ALL, ANYWHERE, Command, IN_TURN, KeyPlaces, NO_KEYS, all, find, here};
+use crate::command::spec::{ALL, ANYWHERE, Command, IN_TURN, KeyPlaces, NO_KEYS, REDIS_VERSION, here};
 use crate::glob;
 use crate::node::Node;
 use crate::node::budget::Budget;
+use crate::os::memory::memory;
 use crate::peer::Versions;
 use crate::request::arguments::Arguments;
 use crate::request::session::Session;
+use crate::request::step::Step;
 use crate::resp::{Reply, parse_integer};
-use crate::runtime::gather::Step;
 use crate::storage::disk::Durability;
-
-/// The release of Redis whose clients' expectations are met.
-pub(crate) const REDIS_VERSION: &str = "7.2.4";
-/// The same, a byte for each part.
-pub(crate) const REDIS_VERSION_NUMBER: u32 = 0x0007_0204;
 
 const GROUP: &str = "server";
 
@@ -82,7 +79,7 @@ fn role(_: &Arguments<'_>, _: &mut Session, _: &Arc<Node>) -> Step {
 }
 
 fn lastsave(_: &Arguments<'_>, _: &mut Session, _: &Arc<Node>) -> Step {
-    Reply::Integer((crate::node::wall_ms() / 1_000) as i64).into()
+    Reply::Integer((crate::os::clock::wall_ms() / 1_000) as i64).into()
 }
 
 fn save(_: &Arguments<'_>, _: &mut Session, _: &Arc<Node>) -> Step {
@@ -192,7 +189,7 @@ fn describe(node: &Node, keys: u64, wanted: &[String]) -> String {
     let serving = PartitionId::all().filter(|p| view.replicas(*p).serving.contains(&node.id)).count();
     let filling = PartitionId::all().filter(|p| view.replicas(*p).filling.contains(&node.id)).count();
     let alive: Vec<String> = view.alive.iter().map(|other| view.name(*other)).collect();
-    let (now_s, uptime_s) = (crate::node::wall_ms() / 1_000, node.started.elapsed().as_secs());
+    let (now_s, uptime_s) = (crate::os::clock::wall_ms() / 1_000, node.started.elapsed().as_secs());
     let mut text = String::new();
     let mut section = |name: &str, lines: &[(&str, String)]| {
         if !is_wanted(name, wanted) {
@@ -324,16 +321,6 @@ fn describe(node: &Node, keys: u64, wanted: &[String]) -> String {
     text
 }
 
-/// What the process holds in memory now, and has at most; in bytes, 0 where the system does not say.
-pub(crate) fn memory() -> (u64, u64) {
-    let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
-    let kibibytes = |name: &str| {
-        let line = status.lines().find_map(|line| line.strip_prefix(name));
-        line.and_then(|line| line.trim_end_matches("kB").trim().parse::<u64>().ok()).unwrap_or(0)
-    };
-    (kibibytes("VmRSS:") * 1024, kibibytes("VmHWM:") * 1024)
-}
-
 /// Bytes as Redis has them for people: `1.50M`.
 fn in_words(bytes: u64) -> String {
     let units = [(1 << 30, "G"), (1 << 20, "M"), (1 << 10, "K")];
@@ -458,7 +445,7 @@ fn config_set(arguments: &Arguments<'_>, node: &Node) -> Reply {
     Reply::ok()
 }
 
-fn command(arguments: &Arguments<'_>, _: &mut Session, node: &Arc<Node>) -> Step {
+pub(crate) fn command(arguments: &Arguments<'_>, _: &mut Session, node: &Arc<Node>) -> Step {
     let named = || arguments.skip(2).map(find_either);
     let sub = arguments.text(1).to_ascii_uppercase();
     let reply = match sub.as_str() {

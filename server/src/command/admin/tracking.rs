@@ -5,47 +5,13 @@ use std::sync::Arc;
 use replica::PartitionId;
 
 use crate::clients::tracking::{Own, PREFIXES};
-use crate::command::{Command, KeyPlaces, find};
+use crate::command::spec::registry::find;
+use crate::command::spec::{Command, KeyPlaces};
 use crate::node::Node;
 use crate::request::arguments::Arguments;
-use crate::request::session::Session;
+use crate::request::session::{Choice, Session, Which};
+use crate::request::step::Step;
 use crate::resp::{Reply, parse_integer};
-use crate::runtime::gather::Step;
-
-/// What a connection has chosen.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Choice {
-    which: Which,
-    prefixes: Vec<Vec<u8>>,
-    redirect: u64,
-    own: Own,
-    /// It has said of the next command whether its keys are kept.
-    caching: bool,
-}
-
-/// Of which keys it is told.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Which {
-    /// Of those it reads.
-    Read,
-    /// Of those it reads behind CACHING YES.
-    OptIn,
-    /// Of those it reads, but not behind CACHING NO.
-    OptOut,
-    /// Of all that begin so.
-    Broadcast,
-}
-
-impl Choice {
-    fn takes_next(&self) -> bool {
-        match self.which {
-            Which::Read => true,
-            Which::OptIn => self.caching,
-            Which::OptOut => !self.caching,
-            Which::Broadcast => false,
-        }
-    }
-}
 
 const SWITCH_BROADCAST: &str = "ERR You can't switch BCAST mode on/off before disabling tracking for this client, and then \
     re-enabling it with a different mode.";
@@ -277,7 +243,7 @@ fn read_keys_of_transaction(session: &Session) -> Vec<Vec<u8>> {
     let commands = session.transaction.iter().flat_map(|transaction| &transaction.commands);
     let read = commands.filter_map(|kept| {
         let arguments = Arguments::kept(kept);
-        let (command, arguments) = match crate::command::dot::with::inner(&arguments) {
+        let (command, arguments) = match crate::request::options::inner(&arguments) {
             Some(inner) => (find(inner.get(0))?, inner),
             None => (find(arguments.get(0))?, arguments),
         };

@@ -7,12 +7,12 @@ use replica::{Answer, Context, NodeId, Operation, Part, PartitionId, Request};
 use tokio::time::{Instant, sleep};
 
 use crate::command::requests::request;
-use crate::command::{ANYWHERE, Command, IN_TURN, NO_KEYS, here};
+use crate::command::spec::{ANYWHERE, Command, IN_TURN, NO_KEYS, here};
 use crate::node::Node;
 use crate::request::arguments::Arguments;
 use crate::request::session::Session;
+use crate::request::step::Step;
 use crate::resp::{Reply, parse_integer};
-use crate::runtime::gather::Step;
 
 pub(crate) static COMMANDS: &[Command] = &[
     here(

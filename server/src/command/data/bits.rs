@@ -6,17 +6,18 @@ use std::sync::Arc;
 use replica::{Answer, ByteString, CellId, CellKind, Keys, Operation, Read};
 
 use crate::command::data::strings::{cut_range, range_of, replace};
-use crate::command::procedures::Call;
-use crate::command::requests::{Asker, call_at, check_name, read_kind, request};
-use crate::command::{Command, KeyPlaces, ONE_KEY, READ, READ_FAST, WRITE, WRITE_IN_TURN, here, there};
+use crate::command::limits::check_name;
+use crate::command::requests::{Asker, call_at, read_kind, request};
+use crate::command::spec::{Command, KeyPlaces, ONE_KEY, READ, READ_FAST, WRITE, WRITE_IN_TURN, here, there};
 use crate::keyspace::dump::Contents;
 use crate::node::Node;
 use crate::request::arguments::Arguments;
+use crate::request::call::Call;
 use crate::request::error::{Done, Refused, first_refusal};
 use crate::request::session::Session;
+use crate::request::step::Step;
 use crate::request::values::{string, winner};
 use crate::resp::{Reply, parse_integer};
-use crate::runtime::gather::Step;
 
 const GROUP: &str = "bitmap";
 

@@ -7,16 +7,17 @@ use std::time::Duration;
 use replica::{Answer, ByteString, CellKind, Operation, Read, Request};
 use tokio::time::{Instant, timeout_at};
 
-use crate::command::procedures::{self, Call};
-use crate::command::requests::{Deciding, call, check_name, decide, request};
-use crate::command::{COUNTED, COUNTED_LATER};
+use crate::command::limits::check_name;
+use crate::command::requests::{Deciding, call, decide, request};
+use crate::command::spec::{COUNTED, COUNTED_LATER};
 use crate::node::Node;
 use crate::request::arguments::{Arguments, parse_float};
+use crate::request::call::{self, Call};
 use crate::request::error::{Refused, refusal};
 use crate::request::session::{LastWrite, Session};
 use crate::request::session_clock::Seen;
+use crate::request::step::Step;
 use crate::resp::Reply;
-use crate::runtime::gather::Step;
 
 /// After so long it tries again though nothing has been heard.
 pub(crate) const AGAIN: Duration = Duration::from_millis(100);
@@ -45,7 +46,7 @@ impl Attempt {
         let reply = match answer {
             Answer::Written(written) => {
                 self.last.note([(self.request.key.clone(), written.own.context.clone())]);
-                procedures::said(&written.said.0)
+                call::said(&written.said.0)
             }
             other => refusal(other, node),
         };
@@ -163,7 +164,7 @@ pub(crate) fn until_moved(
 ) -> Step {
     let named: Vec<ByteString> = command.iter().copied().map(ByteString::from).collect();
     let inner = Arguments::kept(&named);
-    let Some(found) = crate::command::find(inner.get(0)) else { return Reply::syntax_error().into() };
+    let Some(found) = crate::command::spec::registry::find(inner.get(0)) else { return Reply::syntax_error().into() };
     // Keys in two slots cannot be one command's.
     if found.keys.of(&inner).is_ok_and(|all| !node.slots.are_together(all.iter().copied())) {
         return Reply::cross_slot().into();

@@ -4,17 +4,18 @@ use std::sync::Arc;
 
 use replica::{Answer, CellKind, Keys, Observed, Operation, Read, Write};
 
-use crate::command::admin::server::memory as memory_of_process;
-use crate::command::procedures::{Call, Conditions};
-use crate::command::requests::{Asker, call, call_at, check_name, read, request};
-use crate::command::{Command, ONE_KEY, READ, SECOND, TWO_KEYS, WRITE, WRITE_IN_TURN, here, there};
+use crate::command::limits::check_name;
+use crate::command::requests::{Asker, call, call_at, read, request};
+use crate::command::spec::{Command, ONE_KEY, READ, SECOND, TWO_KEYS, WRITE, WRITE_IN_TURN, here, there};
 use crate::keyspace::dump::Dump;
 use crate::node::Node;
+use crate::os::memory::memory as memory_of_process;
 use crate::request::arguments::Arguments;
+use crate::request::call::{Call, Conditions};
 use crate::request::error::{Done, after_a_part, refusal};
 use crate::request::session::Session;
+use crate::request::step::Step;
 use crate::resp::{Reply, parse_integer};
-use crate::runtime::gather::Step;
 
 const GROUP: &str = "generic";
 

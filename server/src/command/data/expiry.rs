@@ -5,14 +5,14 @@ use std::sync::Arc;
 use replica::{ByteString, CellKind, Found, Keys, NEVER, Read, Write};
 
 use crate::command::requests::read;
-use crate::command::{Command, ONE_KEY, READ_FAST, REMOVE_FAST, WRITE_FAST, here, there};
+use crate::command::spec::{Command, ONE_KEY, READ_FAST, REMOVE_FAST, WRITE_FAST, here, there};
 use crate::node::Node;
 use crate::request::arguments::Arguments;
 use crate::request::error::{Done, Refused};
 use crate::request::session::Session;
+use crate::request::step::Step;
 use crate::request::values::exists;
 use crate::resp::Reply;
-use crate::runtime::gather::Step;
 
 const GROUP: &str = "generic";
 
@@ -182,6 +182,6 @@ fn left(arguments: &Arguments<'_>, session: &Session, node: &Node, of: fn(u64, u
     read(session, node, arguments.get(1), Read::Summary, move |found: Found| match (found.kind, found.deadline_ms) {
         (None, _) => Reply::Integer(-2),
         (Some(_), None) => Reply::Integer(-1),
-        (Some(_), Some(at_ms)) => Reply::Integer(of(at_ms, crate::node::wall_ms()) as i64),
+        (Some(_), Some(at_ms)) => Reply::Integer(of(at_ms, crate::os::clock::wall_ms()) as i64),
     })
 }

@@ -6,16 +6,17 @@ use std::sync::Arc;
 use replica::{Answer, ByteString, CellId, CellKind, Found, Keys, Operation, Read};
 
 use crate::command::data::sorted::{put, zadd, zadd_there};
-use crate::command::requests::{Asker, check_member, check_name, read_kind, request};
-use crate::command::{Command, ONE_KEY, READ, TWO_KEYS, WRITE, WRITE_IN_TURN, here};
+use crate::command::limits::{check_member, check_name};
+use crate::command::requests::{Asker, read_kind, request};
+use crate::command::spec::{Command, ONE_KEY, READ, TWO_KEYS, WRITE, WRITE_IN_TURN, here};
 use crate::keyspace::dump::score_of;
 use crate::keyspace::geo::{Area, Place};
 use crate::node::Node;
 use crate::request::arguments::{Arguments, parse_float};
 use crate::request::error::{Done, Refused, refusal};
 use crate::request::session::Session;
+use crate::request::step::Step;
 use crate::resp::Reply;
-use crate::runtime::gather::Step;
 
 const GROUP: &str = "geo";
 

@@ -10,15 +10,16 @@ use replica::{ByteString, CellId, CellKind, Found, Keys, Read, Write, Written};
 use crate::command::data::scan::{Collection, scan};
 use crate::command::data::sets::{Draws, by_chance, drawn};
 use crate::command::data::strings::add_float;
-use crate::command::requests::{check_cells, check_member, check_value, names, read_kind, write};
-use crate::command::{Command, ONE_KEY, READ, READ_FAST, REMOVE_FAST, WRITE_FAST, here, looks, there};
+use crate::command::limits::{check_cells, check_member, check_value, names};
+use crate::command::requests::{looks, read_kind, write};
+use crate::command::spec::{Command, ONE_KEY, READ, READ_FAST, REMOVE_FAST, WRITE_FAST, here, there};
 use crate::node::Node;
 use crate::request::arguments::{Arguments, parse_float};
 use crate::request::error::Done;
 use crate::request::session::Session;
+use crate::request::step::Step;
 use crate::request::values::{of_kind, winner};
 use crate::resp::{Reply, parse_integer};
-use crate::runtime::gather::Step;
 
 const GROUP: &str = "hash";
 

@@ -8,16 +8,17 @@ use crdt::reading;
 use replica::{Answer, CellId, CellKind, Found, Keys, Operation, Read};
 
 use crate::command::data::hyperloglog::sketch::Sketch;
-use crate::command::procedures::Call;
-use crate::command::requests::{Asker, call_at, check_name, no_owner, request};
-use crate::command::{ALL_KEYS, Command, ONE_KEY, READ, WRITE_FAST, WRITE_IN_TURN, here, there};
+use crate::command::limits::check_name;
+use crate::command::requests::{Asker, call_at, no_owner, request};
+use crate::command::spec::{ALL_KEYS, Command, ONE_KEY, READ, WRITE_FAST, WRITE_IN_TURN, here, there};
 use crate::node::Node;
 use crate::request::arguments::Arguments;
+use crate::request::call::Call;
 use crate::request::error::{Done, Refused, first_refusal, refusal};
 use crate::request::session::Session;
+use crate::request::step::Step;
 use crate::request::values::of_kind;
 use crate::resp::Reply;
-use crate::runtime::gather::Step;
 
 pub(crate) use sketch::is_redis_sketch;
 

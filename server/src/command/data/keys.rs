@@ -4,9 +4,10 @@ use std::sync::Arc;
 
 use replica::{Answer, CellKind, KeyHash, Operation, PartitionId, Read, Request, Write};
 
-use crate::command::dot::export;
-use crate::command::requests::{check_name, everywhere, note_all, read, request, tell_missed};
-use crate::command::{
+use crate::command::data::key_pages;
+use crate::command::limits::check_name;
+use crate::command::requests::{everywhere, note_all, read, request, tell_missed};
+use crate::command::spec::{
     ALL, ALL_KEYS, Command, IN_TURN, NO_KEYS, ONE_KEY, READ_FAST, REMOVE, REMOVE_FAST, REMOVE_IN_TURN, here,
 };
 use crate::glob;
@@ -14,11 +15,10 @@ use crate::keyspace::merge_report::type_name;
 use crate::node::Node;
 use crate::node::budget::Budget;
 use crate::request::arguments::Arguments;
-use crate::request::error::first_refusal;
-use crate::request::error::refusal;
+use crate::request::error::{first_refusal, refusal};
 use crate::request::session::Session;
+use crate::request::step::Step;
 use crate::resp::{Reply, parse_integer};
-use crate::runtime::gather::Step;
 
 /// How many partitions FLUSHALL empties at once, at most; and about how many keys, while other commands wait.
 const CLEARED_PARTITIONS: u64 = 32;
@@ -286,7 +286,7 @@ impl Walk {
             let place = if *partition == first { self.from & ((1 << PLACE_BITS) - 1) } else { 0 };
             let (from, count_keys) = (KeyHash(place << KeyHash::PAGE_BITS), self.count);
             let operation = match self.listed {
-                Listed::All => export::ask_for_page(from, count_keys),
+                Listed::All => key_pages::ask_for_page(from, count_keys),
                 listed => Operation::Scan { from, count_keys, conflicts_only: listed == Listed::Conflicts },
             };
             Request { partition: *partition, operation, ..template.clone() }
@@ -298,7 +298,7 @@ impl Walk {
                 for (partition, answer) in ids.iter().zip(answers) {
                     let (keys, next) = match answer {
                         Answer::Page(keys, next, _) => (keys, next),
-                        Answer::Found(found) => match export::page_in(&found) {
+                        Answer::Found(found) => match key_pages::page_in(&found) {
                             Ok(page) => page,
                             Err(refused) => return refused.into(),
                         },

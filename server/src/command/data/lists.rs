@@ -7,18 +7,19 @@ use crdt::reading;
 use replica::{ByteString, CellKind, CellState, Keys, Position, Read, Start, Write};
 
 use crate::command::data::blocking;
-use crate::command::requests::{check_name, read_kind};
-use crate::command::{
+use crate::command::limits::check_name;
+use crate::command::requests::{looks, read_kind};
+use crate::command::spec::{
     ALL_BUT_LAST, COUNTED, COUNTED_LATER, Command, IN_TURN, ONE_KEY, READ, READ_FAST, REMOVE, REMOVE_FAST,
-    REMOVE_IN_TURN, TWO_KEYS, WRITE, WRITE_FAST, here, looks, there,
+    REMOVE_IN_TURN, TWO_KEYS, WRITE, WRITE_FAST, here, there,
 };
 use crate::node::Node;
 use crate::request::arguments::Arguments;
 use crate::request::error::{Done, Refused};
 use crate::request::session::Session;
+use crate::request::step::Step;
 use crate::request::values::{exists, of_kind, places_of};
 use crate::resp::{Reply, parse_integer};
-use crate::runtime::gather::Step;
 
 const GROUP: &str = "list";
 const BLOCKING: &[&str] = &["write", "noscript", "blocking", IN_TURN];

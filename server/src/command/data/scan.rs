@@ -15,8 +15,8 @@ use crate::keyspace::dump::score_of;
 use crate::node::Node;
 use crate::request::arguments::Arguments;
 use crate::request::session::Session;
+use crate::request::step::Step;
 use crate::resp::{DoubleText, Reply, parse_integer};
-use crate::runtime::gather::Step;
 
 /// So many items, none of them longer, Redis keeps packed, and returns at once.
 const SMALL_ITEMS: usize = 128;

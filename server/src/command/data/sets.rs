@@ -7,20 +7,20 @@ use crdt::reading;
 use replica::{Answer, ByteString, CellId, CellKind, Found, Keys, Operation, Read, Write};
 
 use crate::command::data::scan::{Collection, scan};
-use crate::command::procedures::Call;
-use crate::command::requests::{Asker, call_at, check_member, check_name, names, read_kind, request, write};
-use crate::command::{
-    ALL_KEYS, COUNTED, Command, ONE_KEY, READ, READ_FAST, REMOVE_FAST, TWO_KEYS, WRITE_FAST, WRITE_IN_TURN, here,
-    looks, there,
+use crate::command::limits::{check_member, check_name, names};
+use crate::command::requests::{Asker, call_at, looks, read_kind, request, write};
+use crate::command::spec::{
+    ALL_KEYS, COUNTED, Command, ONE_KEY, READ, READ_FAST, REMOVE_FAST, TWO_KEYS, WRITE_FAST, WRITE_IN_TURN, here, there,
 };
 use crate::keyspace::dump::Contents;
 use crate::node::Node;
 use crate::request::arguments::Arguments;
+use crate::request::call::Call;
 use crate::request::error::{Done, Refused, first_refusal};
 use crate::request::session::Session;
+use crate::request::step::Step;
 use crate::request::values::of_kind;
 use crate::resp::{Reply, parse_integer};
-use crate::runtime::gather::Step;
 
 const GROUP: &str = "set";
 

@@ -15,19 +15,20 @@ use crate::command::data::scan::{Collection, scan};
 use crate::command::data::sets::{Draws, by_chance, drawn};
 use crate::command::data::sorted::range::{Range, Ranged};
 use crate::command::data::strings::increment;
-use crate::command::requests::{call, check_cells, check_member, names, read_kind, write};
-use crate::command::{
+use crate::command::limits::{check_cells, check_member, names};
+use crate::command::requests::{call, looks, read_kind, write};
+use crate::command::spec::{
     ALL_BUT_LAST, COUNTED, COUNTED_LATER, Command, IN_TURN, KeyPlaces, ONE_KEY, READ, READ_FAST, REMOVE, REMOVE_FAST,
-    REMOVE_IN_TURN, TWO_KEYS, WRITE_FAST, WRITE_IN_TURN, here, looks, there,
+    REMOVE_IN_TURN, TWO_KEYS, WRITE_FAST, WRITE_IN_TURN, here, there,
 };
 use crate::keyspace::dump::{score_of, score_text};
 use crate::node::Node;
 use crate::request::arguments::Arguments;
 use crate::request::error::{Done, Refused};
 use crate::request::session::Session;
+use crate::request::step::Step;
 use crate::request::values::of_kind;
 use crate::resp::Reply;
-use crate::runtime::gather::Step;
 
 pub(crate) use algebra::{members, put};
 

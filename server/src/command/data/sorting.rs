@@ -7,18 +7,19 @@ use std::sync::Arc;
 use replica::{Answer, ByteString, CellId, CellKind, Found, Operation, Read, Request};
 
 use crate::command::authorize::may_read_all;
-use crate::command::procedures::Call;
-use crate::command::requests::{Asker, call_at, check_name, request_with};
-use crate::command::{Command, ONE_KEY, READ_IN_TURN, WRITE_IN_TURN, here};
+use crate::command::limits::check_name;
+use crate::command::requests::{Asker, call_at, request_with};
+use crate::command::spec::{Command, ONE_KEY, READ_IN_TURN, WRITE_IN_TURN, here};
 use crate::keyspace::dump::{Contents, Dump};
 use crate::node::Node;
 use crate::node::budget::Budget;
 use crate::request::arguments::{Arguments, parse_float};
+use crate::request::call::Call;
 use crate::request::error::{Refused, first_refusal, refusal};
 use crate::request::session::Session;
+use crate::request::step::Step;
 use crate::request::values::winner;
 use crate::resp::Reply;
-use crate::runtime::gather::Step;
 
 pub(crate) static COMMANDS: &[Command] = &[
     here("SORT", -2, WRITE_IN_TURN, ONE_KEY, "generic", "Elements in an order; reads, then perhaps writes.", sort),

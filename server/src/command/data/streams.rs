@@ -16,20 +16,21 @@ use tokio::time::{Instant, timeout_at};
 
 use crate::command::data::blocking::{AGAIN, AGAIN_IF_SEEN, sees_all};
 use crate::command::data::streams::writes::{xadd, xdel, xtrim};
-use crate::command::requests::{check_name, read_kind, request, request_with};
-use crate::command::{
+use crate::command::limits::check_name;
+use crate::command::requests::{read_kind, request, request_with};
+use crate::command::spec::{
     Command, IN_TURN, KeyPlaces, ONE_KEY, READ_FAST, READ_IN_TURN, REMOVE, REMOVE_FAST, WRITE_FAST, here, there,
 };
+use crate::keyspace::quorums::Quorums;
 use crate::keyspace::stream::{EntryId, unpack};
 use crate::node::Node;
 use crate::request::arguments::Arguments;
-use crate::request::error::Refused;
-use crate::request::error::refusal;
-use crate::request::session::{Quorums, Session};
+use crate::request::error::{Refused, refusal};
+use crate::request::session::Session;
 use crate::request::session_clock::Seen;
+use crate::request::step::Step;
 use crate::request::values::of_kind;
 use crate::resp::{Reply, parse_integer};
-use crate::runtime::gather::Step;
 
 const GROUP: &str = "stream";
 /// How many entries are asked for at once.

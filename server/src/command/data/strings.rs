@@ -8,17 +8,18 @@ use crdt::{Decimal, reading};
 use replica::{Answer, ByteString, Capabilities, CellId, CellKind, Keys, Operation, Read, Write};
 
 use crate::command::data::expiry::{Deadline, deadline_of, put_deadline};
-use crate::command::requests::{
-    call, check_name, check_value, note_all, read_kind, request, shown, tell_missed, write,
+use crate::command::limits::{check_name, check_value};
+use crate::command::requests::{call, note_all, read_kind, request, shown, tell_missed, write};
+use crate::command::spec::{
+    ALL_KEYS, Command, ONE_KEY, PAIRS, READ, READ_FAST, REMOVE_FAST, WRITE, WRITE_FAST, here, there,
 };
-use crate::command::{ALL_KEYS, Command, ONE_KEY, PAIRS, READ, READ_FAST, REMOVE_FAST, WRITE, WRITE_FAST, here, there};
 use crate::node::Node;
 use crate::request::arguments::{Arguments, parse_float};
 use crate::request::error::{Done, Refused, first_refusal};
 use crate::request::session::Session;
+use crate::request::step::Step;
 use crate::request::values::{exists, string, winner};
 use crate::resp::{Reply, parse_integer};
-use crate::runtime::gather::Step;
 
 const GROUP: &str = "string";
 
@@ -44,7 +45,7 @@ pub(crate) static COMMANDS: &[Command] = &[
     here("INCRBY", 3, WRITE_FAST, ONE_KEY, GROUP, "Adds a number; concurrent increments add up.", incrby),
     here("DECRBY", 3, WRITE_FAST, ONE_KEY, GROUP, "Subtracts a number; concurrent increments add up.", decrby),
     there("INCRBYFLOAT", 3, WRITE_FAST, ONE_KEY, GROUP, "Adds a number; concurrent increments add up.", incrbyfloat),
-    here("LCS", -3, READ, crate::command::TWO_KEYS, GROUP, "The longest common subsequence of two values.", lcs),
+    here("LCS", -3, READ, crate::command::spec::TWO_KEYS, GROUP, "The longest common subsequence of two values.", lcs),
 ];
 
 fn get(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {

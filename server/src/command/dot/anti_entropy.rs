@@ -6,12 +6,12 @@ use std::sync::Arc;
 use replica::{Answer, NodeId, Operation};
 
 use crate::command::requests::everywhere;
-use crate::command::{Command, NO_KEYS, here};
+use crate::command::spec::{Command, NO_KEYS, here};
 use crate::node::Node;
 use crate::request::arguments::Arguments;
 use crate::request::session::Session;
+use crate::request::step::Step;
 use crate::resp::Reply;
-use crate::runtime::gather::Step;
 
 pub(crate) static COMMANDS: &[Command] = &[
     here(

@@ -4,14 +4,15 @@ use std::sync::Arc;
 
 use replica::{QuorumKind, Undecided};
 
-use crate::command::dot::with::{With, with_options};
-use crate::command::{Command, NO_KEYS, here};
+use crate::command::spec::{Command, NO_KEYS, here};
 use crate::keyspace::buckets::{Bucket, MAX_BUCKETS, encode, name_of};
+use crate::keyspace::quorums::Quorums;
 use crate::node::Node;
 use crate::request::arguments::Arguments;
-use crate::request::session::{Quorums, Session};
+use crate::request::options::{With, with_options};
+use crate::request::session::Session;
+use crate::request::step::Step;
 use crate::resp::Reply;
-use crate::runtime::gather::Step;
 
 pub(crate) static COMMANDS: &[Command] = &[here(
     "DOT.BUCKET",

@@ -12,18 +12,18 @@ use crate::command::data::blocking::AGAIN;
 use crate::command::data::expiry::Deadline;
 use crate::command::data::keys::{Listed, Walk};
 use crate::command::dot::{explain, modes};
-use crate::command::requests::{CELLS_TIMES_KEY_BYTES, call, check_member, check_name, check_value, read, request};
-use crate::command::{Command, IN_TURN, NO_KEYS, ONE_KEY, WRITE, here, there};
+use crate::command::limits::{CELLS_TIMES_KEY_BYTES, check_member, check_name, check_value};
+use crate::command::requests::{call, read, request};
+use crate::command::spec::{Command, IN_TURN, NO_KEYS, ONE_KEY, WRITE, here, there};
 use crate::keyspace::merge_report::{dot_name, type_name};
 use crate::node::Node;
 use crate::request::arguments::{Arguments, parse_float};
-use crate::request::error::Done;
-use crate::request::error::refusal;
+use crate::request::error::{Done, refusal};
 use crate::request::session::Session;
 use crate::request::session_clock::Seen;
+use crate::request::step::Step;
 use crate::request::values::of_kind;
 use crate::resp::{Reply, parse_integer};
-use crate::runtime::gather::Step;
 
 /// What the removal of a cell takes between nodes beside its names, about.
 const REMOVAL_BYTES: usize = 64;

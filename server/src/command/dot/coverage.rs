@@ -7,13 +7,13 @@ use replica::{Answer, ByteString, Sweep};
 use tokio::time::timeout;
 
 use crate::command::map_reduce::{Job, What};
-use crate::command::{Command, NO_KEYS, here};
+use crate::command::spec::{Command, NO_KEYS, here};
 use crate::node::Node;
 use crate::request::arguments::Arguments;
 use crate::request::error::refusal;
 use crate::request::session::Session;
+use crate::request::step::Step;
 use crate::resp::{Reply, parse_integer};
-use crate::runtime::gather::Step;
 
 const GROUP: &str = "generic";
 

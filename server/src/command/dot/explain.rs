@@ -4,15 +4,16 @@ use std::sync::Arc;
 
 use replica::{Answer, CellId, CellKind, Context, NodeId, Operation, OwnerReport, Part, PartitionId, View};
 
-use crate::command::requests::{check_name, request};
+use crate::command::limits::check_name;
+use crate::command::requests::request;
 use crate::keyspace::merge_report::dot_name;
 use crate::keyspace::stream::EntryId;
 use crate::node::Node;
 use crate::request::arguments::Arguments;
 use crate::request::error::refusal;
 use crate::request::session::Session;
+use crate::request::step::Step;
 use crate::resp::Reply;
-use crate::runtime::gather::Step;
 
 pub(crate) fn run(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
     let key = arguments.get(1);

@@ -8,21 +8,19 @@ use std::sync::Arc;
 
 use crdt::reading;
 use crdt::rules::Ttls;
-use replica::{
-    ByteString, Capabilities, CellId, CellKind, Failure, Found, KeyHash, Keys, Operation, Position, Read, Start,
-};
+use replica::{ByteString, Capabilities, CellId, CellKind, Found, Keys, Operation, Position, Read, Start};
 
 use crate::command::data::keys::{Listed, Walk};
-use crate::command::procedures::{self, Call};
-use crate::command::requests::{check_member, request};
-use crate::command::{Command, IN_TURN, NO_KEYS, ONE_KEY, READ, WRITE, here, looks, there};
+use crate::command::limits::check_member;
+use crate::command::requests::{looks, request};
+use crate::command::spec::{Command, IN_TURN, NO_KEYS, ONE_KEY, READ, WRITE, here, there};
 use crate::keyspace::stream::{self, EntryId, group};
 use crate::node::Node;
 use crate::request::arguments::{Arguments, parse_float};
 use crate::request::error::{Done, Refused};
 use crate::request::session::Session;
+use crate::request::step::Step;
 use crate::resp::{Reply, parse_integer};
-use crate::runtime::gather::Step;
 
 /// A page of cells ends when it has this many cells, or this many bytes.
 const PAGE_CELLS: usize = 1_000;
@@ -80,7 +78,7 @@ fn kind_at(arguments: &Arguments<'_>, at: usize) -> Result<CellKind, Reply> {
     kind_named(arguments.get(at)).ok_or_else(unknown)
 }
 
-fn keys(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
+pub(crate) fn keys(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
     if !node.peers.all_have(Capabilities::WHOLE_COPIES) {
         return Reply::error("ERR a node of this cluster is of an earlier release without DOT.KEYS: upgrade it first")
             .into();
@@ -89,29 +87,6 @@ fn keys(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> S
         Ok(walk) => walk.step(1, request(session, node, b"", Operation::Count)),
         Err(refused) => refused.into(),
     }
-}
-
-/// Keys with their types, and where the next page begins.
-type Page = (Vec<(ByteString, CellKind)>, Option<KeyHash>);
-
-/// The operation that asks a partition for a page of `DOT.KEYS`.
-pub(crate) fn ask_for_page(from: KeyHash, count: u32) -> Operation {
-    Operation::Read(Read::Call(Call::AllKeys(from, count).encode()))
-}
-
-/// Answers [`ask_for_page`] at the coordinator.
-pub(crate) fn page_of_all_keys(from: KeyHash, count: u32, keys: &Keys<'_, '_>) -> Result<Reply, Failure> {
-    // Writing into memory does not fail for such types.
-    Ok(Reply::bulk(postcard::to_allocvec(&keys.page_with_notes(from, count)?).unwrap_or_default()))
-}
-
-/// The page in the coordinator's answer.
-pub(crate) fn page_in(found: &Found) -> Result<Page, Reply> {
-    let page = match procedures::said(&found.said.0) {
-        Reply::Bulk(page) => postcard::from_bytes(&page).ok(),
-        _ => None,
-    };
-    page.ok_or_else(|| Reply::error("ERR cannot decode the coordinator's page of keys"))
 }
 
 /// Replies with `more` (1 if cells may follow), `expires` (Unix time in ms, or nil) and `cells`: type, name, and the

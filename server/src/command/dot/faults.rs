@@ -3,14 +3,13 @@
 use std::sync::Arc;
 
 use crate::command::dot::layout::unknown_node;
-use crate::command::{Command, NO_KEYS, here};
-use crate::node::Node;
-use crate::peer;
+use crate::command::spec::{Command, NO_KEYS, here};
+use crate::node::{Node, faults};
 use crate::peer::fault::Faults;
 use crate::request::arguments::Arguments;
 use crate::request::session::Session;
+use crate::request::step::Step;
 use crate::resp::{Reply, parse_integer};
-use crate::runtime::gather::Step;
 
 pub(crate) static COMMANDS: &[Command] = &[here(
     "DOT.FAULT",
@@ -59,7 +58,7 @@ fn fault(arguments: &Arguments<'_>, _: &mut Session, node: &Arc<Node>) -> Step {
     }
     let node = Arc::clone(node);
     Step::Wait(Box::pin(async move {
-        peer::set_faults(node, faults).await;
+        faults::set_faults(node, faults).await;
         Reply::ok()
     }))
 }

@@ -3,20 +3,20 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use replica::MAX_CAPACITY;
 use replica::{
-    Answer, Layout, LayoutChange, Move, NodeId, Operation, PartitionId, Proposal, Refused, Request, Role, View,
+    Answer, Layout, LayoutChange, MAX_CAPACITY, Move, NodeId, Operation, PartitionId, Proposal, Refused, Request, Role,
+    View,
 };
 
 use crate::command::requests::request;
-use crate::command::{Command, IN_TURN, NO_KEYS, here};
+use crate::command::spec::{Command, IN_TURN, NO_KEYS, here};
 use crate::config::check_label;
 use crate::keyspace::merge_report::dot_name;
 use crate::node::Node;
 use crate::request::arguments::Arguments;
 use crate::request::session::Session;
+use crate::request::step::Step;
 use crate::resp::{Reply, parse_integer};
-use crate::runtime::gather::Step;
 
 pub(crate) static COMMANDS: &[Command] = &[here(
     "DOT.LAYOUT",

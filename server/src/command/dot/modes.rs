@@ -10,38 +10,14 @@ use crdt::reading;
 use replica::{Answer, CellId, Context, Observed, Operation, Read};
 
 use crate::command::requests::request;
-use crate::command::{Command, ONE_KEY, find};
+use crate::command::spec::registry::find;
+use crate::command::spec::{Command, ONE_KEY};
 use crate::node::Node;
 use crate::request::arguments::Arguments;
 use crate::request::error::refusal;
-use crate::request::session::Session;
+use crate::request::session::{Mode, Session};
+use crate::request::step::Step;
 use crate::resp::{Protocol, Reply};
-use crate::runtime::gather::Step;
-
-/// What a connection is shown.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Mode {
-    /// Replies alone.
-    #[default]
-    Off,
-    /// A push frame before each reply.
-    Push,
-    /// An attribute before each reply that is there.
-    Attr,
-    /// No reply where there are siblings.
-    Strict,
-}
-
-impl Mode {
-    fn name(self) -> &'static str {
-        match self {
-            Self::Off => "OFF",
-            Self::Push => "PUSH",
-            Self::Attr => "ATTR",
-            Self::Strict => "STRICT",
-        }
-    }
-}
 
 /// `DOT.MODE [OFF | PUSH | ATTR | STRICT]`
 pub(crate) fn mode(arguments: &Arguments<'_>, session: &mut Session, _: &Arc<Node>) -> Step {
@@ -181,7 +157,7 @@ fn keep_only(answer: &mut Answer, own: &Context) {
 }
 
 /// The context of a string, and how many siblings it has.
-fn seen(answer: &Answer, key: &[u8], node: &Node) -> Result<(Reply, usize), ()> {
+pub(crate) fn seen(answer: &Answer, key: &[u8], node: &Node) -> Result<(Reply, usize), ()> {
     let Answer::Found(found) = answer else { return Err(()) };
     let Some(state) = found.cell(&CellId::value()) else { return Ok((Reply::Null, 0)) };
     let context = state.live.dots().copied().collect();

@@ -8,12 +8,12 @@ use replica::{Answer, NodeId, Operation, PARTITIONS, PartitionId, View};
 
 use crate::command::dot::anti_entropy::{BEHIND_EVENTS, Lack, lacks};
 use crate::command::requests::{everywhere, everywhere_nearby};
-use crate::command::{Command, IN_TURN, NO_KEYS, here};
+use crate::command::spec::{Command, IN_TURN, NO_KEYS, here};
 use crate::node::Node;
 use crate::request::arguments::Arguments;
 use crate::request::session::Session;
+use crate::request::step::Step;
 use crate::resp::Reply;
-use crate::runtime::gather::Step;
 
 pub(crate) static COMMANDS: &[Command] = &[here(
     "DOT.STATUS",

@@ -2,14 +2,16 @@
 
 use std::sync::Arc;
 
-use replica::{Answer, Medium, Operation, Part, QuorumKind, Read, Receipt, View};
+use replica::{Answer, Medium, Operation, Part, Read, Receipt, View};
 
-use crate::command::{Command, IN_TURN, KeyPlaces, NO_KEYS, here, run_unseen};
+use crate::command::spec::registry::reentry;
+use crate::command::spec::{Command, IN_TURN, KeyPlaces, NO_KEYS, here};
 use crate::node::Node;
 use crate::request::arguments::Arguments;
-use crate::request::session::{Coverage, Quorums, Session};
-use crate::resp::{Reply, parse_integer};
-use crate::runtime::gather::Step;
+use crate::request::options::{With, with_options};
+use crate::request::session::{Coverage, Session};
+use crate::request::step::Step;
+use crate::resp::Reply;
 
 pub(crate) static COMMANDS: &[Command] = &[
     here(
@@ -32,64 +34,7 @@ pub(crate) static COMMANDS: &[Command] = &[
     ),
 ];
 
-/// What DOT.WITH was told, and where the inner command begins.
-pub(crate) struct With {
-    pub(crate) quorums: Quorums,
-    pub(crate) receipt: bool,
-    pub(crate) inner: usize,
-}
-
-pub(crate) fn with_options(arguments: &Arguments<'_>) -> Result<With, Reply> {
-    let (mut quorums, mut receipt, mut at) = (Quorums::default(), false, 1);
-    while at < arguments.len() {
-        let number = parse_integer(arguments.get(at + 1));
-        let nodes = || {
-            let number = number.and_then(|n| u8::try_from(n).ok()).filter(|n| (1..=replica::MAX_REPLICAS).contains(n));
-            let word = arguments.text(at).to_ascii_uppercase();
-            number.map(Some).ok_or_else(|| Reply::error(format!("ERR {word} takes a number of nodes, 1 to 9")))
-        };
-        if arguments.is(at, "STRICT") {
-            (quorums.kind, at) = (Some(QuorumKind::Strict), at + 1);
-            continue;
-        } else if arguments.is(at, "SLOPPY") {
-            (quorums.kind, at) = (Some(QuorumKind::Sloppy), at + 1);
-            continue;
-        } else if arguments.is(at, "MONOTONIC") {
-            (quorums.write_back, at) = (true, at + 1);
-            continue;
-        } else if arguments.is(at, "RECEIPT") {
-            (receipt, at) = (true, at + 1);
-            continue;
-        } else if arguments.is(at, "R") {
-            quorums.r = nodes()?;
-        } else if arguments.is(at, "W") {
-            quorums.w = nodes()?;
-        } else if arguments.is(at, "PR") {
-            quorums.pr = nodes()?;
-        } else if arguments.is(at, "PW") {
-            quorums.pw = nodes()?;
-        } else if arguments.is(at, "DW") {
-            quorums.dw = nodes()?;
-        } else if arguments.is(at, "TIMEOUT") {
-            let ms = number.and_then(|n| u32::try_from(n).ok()).filter(|ms| (1..=600_000).contains(ms));
-            quorums.timeout_ms = Some(ms.ok_or_else(|| Reply::error("ERR TIMEOUT takes milliseconds, 1 to 600000"))?);
-        } else {
-            break;
-        }
-        at += 2;
-    }
-    Ok(With { quorums, receipt, inner: at })
-}
-
-/// The command within a DOT.WITH.
-pub(crate) fn inner<'a>(arguments: &Arguments<'a>) -> Option<Arguments<'a>> {
-    if !arguments.is(0, "DOT.WITH") {
-        return None;
-    }
-    with_options(arguments).ok().map(|with| arguments.after(with.inner))
-}
-
-fn with(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
+pub(crate) fn with(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
     let With { quorums, receipt, inner } = match with_options(arguments) {
         Ok(with) => with,
         Err(refused) => return refused.into(),
@@ -108,7 +53,7 @@ fn with(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> S
     session.quorums = quorums.or(before);
     session.coverage = receipt.then(Coverage::default);
     let coverage = session.coverage.clone();
-    let step = run_unseen(&arguments.after(inner), session, node);
+    let step = (reentry().run_inner)(&arguments.after(inner), session, node);
     (session.quorums, session.coverage) = (before, None);
     match coverage {
         Some(coverage) => Receipts { of_keys: Vec::new(), coverage, node: Arc::clone(node) }.beside(step),

@@ -6,15 +6,15 @@ use replica::{ByteString, Keys};
 
 use crate::command::scripting::interpreter::{functions_of, header, is_plain_name};
 use crate::command::scripting::{GROUP, KEYS, call_script};
-use crate::command::{Command, NO_KEYS, here};
+use crate::command::spec::{Command, NO_KEYS, here};
 use crate::glob;
 use crate::keyspace::functions::{Function, Library, name_of};
 use crate::node::Node;
 use crate::request::arguments::Arguments;
 use crate::request::error::Done;
 use crate::request::session::Session;
+use crate::request::step::Step;
 use crate::resp::Reply;
-use crate::runtime::gather::Step;
 
 const FCALL: &[&str] = &["write", "denyoom", "noscript"];
 

@@ -10,23 +10,21 @@ use mlua::{Lua, LuaOptions, StdLib, Table, Value, Variadic};
 use replica::{ByteString, Failure, Keys};
 
 use crate::acl::User;
-use crate::command::admin::monitor;
-use crate::command::admin::server::{REDIS_VERSION, REDIS_VERSION_NUMBER};
 use crate::command::authorize::check_in_script;
-use crate::command::requests::check_value;
+use crate::command::limits::check_value;
+use crate::command::monitoring;
 use crate::command::scripting::libraries;
 use crate::command::scripting::limits::{self, MEMORY_BYTES, Stop};
 use crate::command::scripting::patterns::{self, Capture, Stopped};
 use crate::command::scripting::values::{Budget, from_lua, to_lua};
-use crate::command::{NO_KEYS, carry_out, find};
+use crate::command::spec::registry::{find, reentry};
+use crate::command::spec::{NO_KEYS, REDIS_VERSION, REDIS_VERSION_NUMBER};
 use crate::keyspace::functions::Function;
 use crate::keyspace::scripts::sha1_hex;
 use crate::node::Node;
 use crate::request::arguments::Arguments;
 use crate::resp::{DoubleText, Protocol, Reply};
 
-/// How many results a function of the server gives: each crosses between Lua and the server in a slot of its own.
-pub(super) const UNPACKED: i64 = 4_096;
 /// How many Lua's own `unpack` has room for, here as in Redis.
 const STACK_SLOTS: i64 = 8_000;
 /// How many arguments a function of the server takes, for the same reason.
@@ -275,7 +273,7 @@ fn run(
         if let Some(refused) = arguments.skip(1).find_map(|argument| check_value(node, argument).err()) {
             return Ok(refused);
         }
-        monitor::show_scripts(&arguments, node);
+        monitoring::show_scripts(&arguments, node);
         if let Some(Err(refused)) = asker.map(|asker| check_in_script(&arguments, asker, node)) {
             return Ok(refused);
         }
@@ -285,7 +283,7 @@ fn run(
         };
         // The reply moves into the interpreter, whose own limit counts it from then on.
         let held_bytes = keys.charged_bytes();
-        let reply = carry_out(&arguments, keys, node);
+        let reply = (reentry().execute)(&arguments, keys, node);
         let reply = reply.and_then(|reply| Ok(keys.set_charged_bytes(held_bytes).map(|()| reply)?));
         reply.map_err(|failure| {
             failed.borrow_mut().replace(failure);
@@ -555,13 +553,13 @@ fn plain(why: &mlua::Error) -> String {
 #[derive(Debug)]
 struct Raised(String);
 
+impl std::error::Error for Raised {}
+
 impl fmt::Display for Raised {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.0)
     }
 }
-
-impl std::error::Error for Raised {}
 
 /// What a client is told of a script that failed: the error of the command that failed, if it was one.
 fn error_text(why: &mlua::Error, Script { source, function, .. }: &Script<'_>) -> String {

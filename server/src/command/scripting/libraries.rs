@@ -1,13 +1,12 @@
 //! What scripts have beside the language: `cjson`, `cmsgpack`, `struct` and `bit`.
 
 use mlua::{Function, Lua, Table, Value, Variadic};
-use rmp::Marker;
 use rmp::decode::{self, RmpRead as _};
-use rmp::encode;
+use rmp::{Marker, encode};
 
-use super::interpreter::UNPACKED;
-use super::values::Budget;
-use super::{json, structs};
+use crate::command::scripting::limits::UNPACKED;
+use crate::command::scripting::values::Budget;
+use crate::command::scripting::{json, structs};
 
 /// How deep a table may nest that `cmsgpack` packs; what is deeper is nil, as in Redis.
 const PACKED_DEPTH: usize = 16;

@@ -76,3 +76,6 @@ pub(super) fn check(lua: &Lua) -> mlua::Result<()> {
 pub(super) fn check_size(lua: &Lua, bytes: usize) -> mlua::Result<()> {
     if bytes > MEMORY_BYTES { Err(stop(lua, Stop::Memory)) } else { Ok(()) }
 }
+
+/// How many results a function of the server gives: each crosses between Lua and the server in a slot of its own.
+pub(super) const UNPACKED: i64 = 4_096;

@@ -6,8 +6,8 @@
 
 use mlua::{Function, Lua, Table, Value, Variadic};
 
-use super::interpreter::UNPACKED;
-use super::values::Budget;
+use crate::command::scripting::limits::UNPACKED;
+use crate::command::scripting::values::Budget;
 
 /// The longest whole number.
 const INTEGER_BYTES: usize = 32;

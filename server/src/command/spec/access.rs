@@ -3,7 +3,7 @@
 
 use crate::acl::Access;
 use crate::command::spec::subcommands::Subcommand;
-use crate::command::{Command, NO_KEYS};
+use crate::command::spec::{Command, NO_KEYS};
 use crate::request::arguments::Arguments;
 
 /// The keys among the arguments, each with what is done with it. What is wrong with the arguments, the command itself

@@ -1,7 +1,8 @@
 //! Which ACL categories a command belongs to: those its flags and its family say, but for a few.
 
+use crate::command::spec::Command;
+use crate::command::spec::registry::find;
 use crate::command::spec::subcommands::{Subcommand, subcommands};
-use crate::command::{Command, find};
 
 /// Of these Redis says something else than follows from their flags here.
 const OTHERS: &[(&str, &[&str])] = &[

@@ -1,6 +1,7 @@
 //! The subcommands of commands that have some, as rights name them and COMMAND INFO lists them.
 
-use crate::command::{Command, KeyPlaces, NO_KEYS, SECOND, find, takes};
+use crate::command::spec::registry::find;
+use crate::command::spec::{Command, KeyPlaces, NO_KEYS, SECOND, takes};
 use crate::request::arguments::Arguments;
 use crate::request::session::Session;
 use crate::resp::Reply;
@@ -238,7 +239,8 @@ mod tests {
     use replica::ByteString;
 
     use super::*;
-    use crate::command::{WITH_SUBCOMMANDS, all};
+    use crate::command::dispatch::WITH_SUBCOMMANDS;
+    use crate::command::spec::registry::all;
 
     #[test]
     fn every_command_that_has_subcommands_names_them() {

@@ -11,15 +11,17 @@ use std::sync::Arc;
 use replica::{Answer, ByteString, Operation, PartitionId, Request};
 
 use crate::command::data::sorting::looks_elsewhere;
-use crate::command::procedures::{self, Call};
-use crate::command::requests::{Deciding, check_name, decide, note_all, reads_first, request};
-use crate::command::{find, start};
+use crate::command::limits::check_name;
+use crate::command::requests::{Deciding, decide, note_all, reads_first, request};
+use crate::command::spec::registry::find;
+use crate::command::spec::registry::reentry;
 use crate::node::Node;
 use crate::request::arguments::Arguments;
+use crate::request::call::{self, Call};
 use crate::request::error::refusal;
 use crate::request::session::{LastWrite, Session};
+use crate::request::step::Step;
 use crate::resp::Reply;
-use crate::runtime::gather::Step;
 
 /// How many commands of one transaction may have keys that are apart: each waits for the one before it.
 const COMMANDS_APART: usize = 1_024;
@@ -65,7 +67,7 @@ pub(crate) fn exec(commands: Vec<Vec<ByteString>>, session: &mut Session, node: 
             }
             // Within a transaction nothing waits.
             let id = std::mem::take(&mut session.id);
-            let step = start(command, &arguments, session, node);
+            let step = (reentry().start)(command, &arguments, session, node);
             session.id = id;
             match &step {
                 // What cannot be done here is said before anything is.
@@ -122,7 +124,7 @@ fn go_on(mut stages: VecDeque<Stage>, mut replies: Vec<Reply>, last: LastWrite, 
                     note_all(&last, keys, &answers);
                     for (places, answer) in places.iter().zip(answers) {
                         let said = match answer {
-                            Answer::Written(written) => procedures::said(&written.said.0),
+                            Answer::Written(written) => call::said(&written.said.0),
                             other => refusal(&other, node),
                         };
                         match said {

@@ -19,13 +19,7 @@ use serde::{Deserialize, Serialize};
 use crate::config::MAX_NAME_BYTES;
 use crate::keyspace::stream::EntryId;
 use crate::keyspace::stream::progress::Marks;
-
-/// How far a group has come.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub struct Progress {
-    /// The last entry that somebody was given.
-    pub last: EntryId,
-}
+pub use crate::keyspace::stream::progress::Progress;
 
 /// One that reads.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]

@@ -18,7 +18,6 @@ use replica::{Actor, ByteString, CellKind, CellState, Context, Dot, Keys, Start,
 use serde::{Deserialize, Serialize};
 
 use crate::keyspace::stream::EntryId;
-use crate::keyspace::stream::group::Progress;
 
 /// So many searches for late entries are remembered.
 const SEARCHES: usize = 10_000;
@@ -171,3 +170,10 @@ impl Marks {
 
 #[cfg(test)]
 mod laws;
+
+/// How far a group has come.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Progress {
+    /// The last entry that somebody was given.
+    pub last: EntryId,
+}

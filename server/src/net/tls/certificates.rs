@@ -4,24 +4,20 @@
 use std::os::unix::fs::MetadataExt as _;
 use std::path::PathBuf;
 use std::sync::{Arc, PoisonError, RwLock};
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use rustls::client::WebPkiServerVerifier;
 use rustls::client::danger::ServerCertVerifier as _;
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::{CertificateError, RootCertStore};
-use tokio::time::{MissedTickBehavior, interval};
 use tokio_rustls::TlsAcceptor;
 
 use crate::error::Error;
 use crate::net::tls::{NODE_NAME, PeerTls, TlsOptions, chain, for_clients};
-use crate::node::Node;
 
-/// How often it is looked whether a file was replaced.
-const LOOK_TIME: Duration = Duration::from_secs(5);
 /// So long before a certificate runs out it is said, every day.
 const SOON: Duration = Duration::from_secs(30 * DAY.as_secs());
-const DAY: Duration = Duration::from_secs(24 * 60 * 60);
+pub(crate) const DAY: Duration = Duration::from_secs(24 * 60 * 60);
 /// After all that certificates say (9999-12-31).
 const NEVER: UnixTime = UnixTime::since_unix_epoch(Duration::from_secs(253_402_300_799));
 
@@ -76,6 +72,11 @@ impl Certificates {
         self.now(|now| now.run_out.clone())
     }
 
+    /// Whether TLS is configured at all.
+    pub(crate) fn has_files(&self) -> bool {
+        self.now(|now| !now.stamps.is_empty())
+    }
+
     fn now<R>(&self, look: impl FnOnce(&Now) -> R) -> R {
         look(&self.now.read().unwrap_or_else(PoisonError::into_inner))
     }
@@ -85,7 +86,7 @@ impl Certificates {
     /// # Errors
     /// As [`Certificates::new`]; then all stays as it was until a file changes again: a new certificate may be there
     /// before its key.
-    fn renew(&self) -> Result<bool, Error> {
+    pub(crate) fn renew(&self) -> Result<bool, Error> {
         let stamps = stamps(&self.options);
         if self.now(|now| now.stamps == stamps) {
             return Ok(false);
@@ -150,33 +151,8 @@ fn runs_out(certificate: &CertificateDer<'_>) -> Option<UnixTime> {
     }
 }
 
-/// Takes what files are replaced by, and warns of what runs out, until the process ends.
-pub(crate) async fn look_after_certificates(node: Arc<Node>) {
-    if node.certificates.now(|now| now.stamps.is_empty()) {
-        return;
-    }
-    let mut looks = interval(LOOK_TIME);
-    looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    let mut said: Option<Instant> = None;
-    loop {
-        looks.tick().await;
-        match node.certificates.renew() {
-            Ok(false) => {}
-            Ok(true) => {
-                tracing::info!("the certificates were read again: who connects from now on is shown the new ones");
-                said = None;
-            }
-            Err(why) => tracing::warn!("{why}; the node goes on with the certificates it has"),
-        }
-        if said.is_none_or(|said| said.elapsed() >= DAY) {
-            said = Some(Instant::now());
-            node.certificates.run_out().iter().filter_map(warning).for_each(|warning| tracing::warn!("{warning}"));
-        }
-    }
-}
-
 /// What is said of a certificate that runs out soon.
-fn warning(RunsOut { shown_to, path, at }: &RunsOut) -> Option<String> {
+pub(crate) fn warning(RunsOut { shown_to, path, at }: &RunsOut) -> Option<String> {
     let left = at.duration_since(SystemTime::now()).unwrap_or_default();
     let when = match left.as_secs() / DAY.as_secs() {
         _ if left.is_zero() => "has run out".to_owned(),

@@ -20,7 +20,7 @@ use crate::storage::engine::fjall::rescue::{self, Tables};
 use crate::storage::engine::high_water::{Entry, Ledger};
 use crate::storage::engine::long_keys::LongKeys;
 use crate::storage::engine::salvage::{salvage, salvage_by_name};
-use crate::storage::engine::unreadable::copy_through;
+use crate::storage::engine::unreadable::{copy_through, remove};
 use crate::storage::engine::{Edits, Engine, EngineError, EngineKind, Loss, REFILLED, Sync, beside, open_raw, redb};
 
 /// How many bytes of records are written in one batch.
@@ -104,14 +104,6 @@ pub(super) fn finish(path: &Path) -> Result<(), Error> {
     done.map_err(|why| Error::of_records(path, EngineError::from(why)))
 }
 
-/// Removes a folder that need not be there.
-pub(super) fn remove(path: &Path) -> io::Result<()> {
-    match std::fs::remove_dir_all(path) {
-        Err(why) if why.kind() != io::ErrorKind::NotFound => Err(why),
-        _ => Ok(()),
-    }
-}
-
 /// The damaged records in a copy, in which the engine may do what it likes; and their tables, if it has any.
 fn lay_out(
     kind: EngineKind,
@@ -145,7 +137,7 @@ fn note_end(path: &Path, old: &dyn Engine, loss: &mut Loss) -> Result<(), Engine
     Ok(())
 }
 
-fn copy(
+pub(super) fn copy(
     old: &dyn Engine,
     tables: Option<&Tables>,
     new: &dyn Engine,

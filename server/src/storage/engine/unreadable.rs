@@ -66,6 +66,14 @@ fn read_sectors(file: &File, piece: &mut [u8], at: u64) -> io::Result<()> {
     Ok(())
 }
 
+/// Removes a folder that need not be there.
+pub(super) fn remove(path: &Path) -> io::Result<()> {
+    match std::fs::remove_dir_all(path) {
+        Err(why) if why.kind() != io::ErrorKind::NotFound => Err(why),
+        _ => Ok(()),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -5,7 +5,7 @@ use redis_protocol::resp2::types::OwnedFrame;
 use crate::error::Error;
 use crate::keyspace::stream::EntryId;
 use crate::keyspace::stream::group::{Delivery, Notes};
-use crate::node::wall_ms;
+use crate::os::clock::wall_ms;
 use crate::tools::client::{Client, Words, bytes, items, named, number, words};
 
 /// How many pending entries are read at once.

@@ -8,7 +8,7 @@ use redis_protocol::resp2::types::OwnedFrame;
 use crate::command::data::hyperloglog::is_redis_sketch;
 use crate::error::Error;
 use crate::keyspace::stream::EntryId;
-use crate::node::wall_ms;
+use crate::os::clock::wall_ms;
 use crate::tools::client::{Client, Words, bytes, items, named, number, text, words};
 use crate::tools::copy::{Losses, Outcome, PART_BYTES, Sink, cells, groups, shown};
 

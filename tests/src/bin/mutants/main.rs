@@ -38,7 +38,7 @@ const BRIDGE: &[&str] = &["--scene", "bridge", "--seconds", "20"];
 const MUTANTS: &[Mutant] = &[
     Mutant {
         name: "a node goes on whose past others know better",
-        file: "replica/src/core.rs",
+        file: "replica/src/core/receive.rs",
         guard: "if message.goes_beyond(&slot.last_event()) {",
         instead: "if message.goes_beyond(&slot.last_event()) && false {",
         world: STORIES,
@@ -316,7 +316,7 @@ const MUTANTS: &[Mutant] = &[
     },
     Mutant {
         name: "a write that was refused half-way leaves its first half",
-        file: "replica/src/core.rs",
+        file: "replica/src/core/transaction.rs",
         guard: "                txn.go_back(&start);\n",
         instead: "                slot.seal(&mut txn);\n                self.last_batch.0 += 1;\n                \
                   slot.last_batch = self.last_batch;\n",

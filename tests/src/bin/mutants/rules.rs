@@ -42,7 +42,7 @@ pub(super) const RULES: &[Mutant] = &[
     },
     Mutant {
         name: "a minority removes expired keys",
-        file: "replica/src/core/endings.rs",
+        file: "replica/src/core/active_expiry.rs",
         guard: "if self.amnesia",
         instead: "if view.alive.len() == 1 && replicas.serving.len() > 1 {
                 return Some((now_ms.saturating_sub(self.settings.expiry_grace_ms), Sweep::AfterGrace));

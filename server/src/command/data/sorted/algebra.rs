@@ -5,20 +5,20 @@ use std::sync::Arc;
 
 use replica::{Answer, ByteString, CellKind, Keys, Operation, Read};
 
-use crate::command::COUNTED;
 use crate::command::data::sets::limit;
 use crate::command::data::sorted::range::Ranged;
 use crate::command::data::sorted::{STORED, Scored, in_order, shown, sort};
-use crate::command::procedures::{Call, said};
-use crate::command::requests::{Asker, call_at, check_name, request};
+use crate::command::limits::check_name;
+use crate::command::requests::{Asker, call_at, request};
+use crate::command::spec::COUNTED;
 use crate::keyspace::dump::Contents;
 use crate::node::Node;
 use crate::request::arguments::Arguments;
-use crate::request::error::refusal;
-use crate::request::error::{Done, Refused, first_refusal};
+use crate::request::call::{Call, said};
+use crate::request::error::{Done, Refused, first_refusal, refusal};
 use crate::request::session::Session;
+use crate::request::step::Step;
 use crate::resp::{Reply, parse_integer};
-use crate::runtime::gather::Step;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Algebra {

@@ -10,19 +10,21 @@ use replica::{Answer, ByteString, CellId, CellKind, Context, Keys, Operation, Re
 use crate::command::data::streams::{
     Awaited, GROUP, PAGE_ENTRIES, begin, begin_for, invalid_id, last_id, length, shown,
 };
-use crate::command::procedures::{self, Call};
-use crate::command::requests::{CELLS_TIMES_KEY_BYTES, check_name, request_with};
-use crate::command::{Command, IN_TURN, KeyPlaces, SECOND, WRITE, here, there};
+use crate::command::limits::{CELLS_TIMES_KEY_BYTES, check_name};
+use crate::command::requests::request_with;
+use crate::command::spec::{Command, IN_TURN, KeyPlaces, SECOND, WRITE, here, there};
+use crate::keyspace::quorums::Quorums;
 use crate::keyspace::stream::EntryId;
 use crate::keyspace::stream::group::{Delivery, Group, Notes, groups};
 use crate::keyspace::stream::progress::Marks;
 use crate::node::Node;
 use crate::node::budget::Budget;
 use crate::request::arguments::Arguments;
+use crate::request::call::{self, Call};
 use crate::request::error::{Done, Refused, refusal};
-use crate::request::session::{LastWrite, Quorums, Session};
+use crate::request::session::{LastWrite, Session};
+use crate::request::step::Step;
 use crate::resp::Reply;
-use crate::runtime::gather::Step;
 
 pub(in crate::command) static COMMANDS: &[Command] = &[
     there(
@@ -288,7 +290,7 @@ impl Member {
         };
         Step::ask_all(self.wanted.streams.iter().map(look).collect(), |answers, node| {
             let refused = answers.iter().find_map(|answer| match answer {
-                Answer::Written(written) => match procedures::said(&written.said.0) {
+                Answer::Written(written) => match call::said(&written.said.0) {
                     Reply::Error(why) if why.starts_with("NOGROUP") => {
                         Some(Reply::error(format!("{why} in XREADGROUP with GROUP option")))
                     }
@@ -324,7 +326,7 @@ impl Awaited for Member {
                 continue;
             };
             self.last.note([(key.0.clone(), written.own.context.clone())]);
-            match procedures::said(&written.said.0) {
+            match call::said(&written.said.0) {
                 Reply::Keyed(streams) => read.extend(streams),
                 refused @ Reply::Error(_) => drop(first_refused.get_or_insert(refused)),
                 _ => {}

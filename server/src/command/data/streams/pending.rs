@@ -7,8 +7,9 @@ use replica::Keys;
 
 use crate::command::data::streams::groups::{entry, group_of, no_such_group};
 use crate::command::data::streams::{GROUP, invalid_id};
-use crate::command::requests::{CELLS_TIMES_KEY_BYTES, check_cells_of, check_name};
-use crate::command::{Command, ONE_KEY, READ, REMOVE_FAST, looks, there};
+use crate::command::limits::{CELLS_TIMES_KEY_BYTES, check_cells_of, check_name};
+use crate::command::requests::looks;
+use crate::command::spec::{Command, ONE_KEY, READ, REMOVE_FAST, there};
 use crate::keyspace::stream::EntryId;
 use crate::keyspace::stream::group::{Delivery, Group, Notes};
 use crate::node::Node;

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use replica::{ByteString, CellKind, Keys, Start, Write};
 
 use crate::command::data::streams::{invalid_id, last_id, length};
-use crate::command::requests::check_value;
+use crate::command::limits::check_value;
 use crate::keyspace::stream::{EntryId, group, pack};
 use crate::node::Node;
 use crate::request::arguments::Arguments;

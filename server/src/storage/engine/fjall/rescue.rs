@@ -16,7 +16,7 @@ use crate::storage::engine::fjall::journal::Journals;
 use crate::storage::engine::fjall::manifest::Manifest;
 use crate::storage::engine::fjall::{Fjall, OnDamage};
 use crate::storage::engine::high_water::Entry;
-use crate::storage::engine::repair::remove;
+use crate::storage::engine::unreadable::remove;
 use crate::storage::engine::{EVERYTHING, Engine as _, EngineError, Loss, beside};
 
 /// Where the tables of the one keyspace are; what fjall notes about keyspaces is in `keyspaces/0`.

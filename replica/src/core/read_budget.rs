@@ -39,11 +39,11 @@ impl Scales {
         }
     }
 
-    pub(super) fn weigh_if_large(&self, bytes: usize) -> Option<Weight> {
+    pub(crate) fn weigh_if_large(&self, bytes: usize) -> Option<Weight> {
         (bytes >= WEIGHED_FROM_BYTES).then(|| self.weigh(bytes))
     }
 
-    pub(super) fn weigh(&self, bytes: usize) -> Weight {
+    pub(crate) fn weigh(&self, bytes: usize) -> Weight {
         self.0.fetch_add(bytes, Ordering::Relaxed);
         Weight { scales: self.clone(), bytes }
     }

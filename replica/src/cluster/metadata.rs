@@ -1,0 +1,40 @@
+//! Changes and gossips the cluster metadata.
+
+use std::sync::Arc;
+
+use crate::cluster::Cluster;
+use crate::cluster::interface::{ClusterAction, Gossip};
+use crate::cluster_metadata::{Decisions, Undecided};
+use crate::id::NodeId;
+
+impl Cluster {
+    /// What is decided.
+    #[must_use]
+    pub fn decisions(&self) -> &Decisions {
+        &self.decisions
+    }
+
+    /// Decides something, or that nothing is decided any more, for the whole cluster.
+    ///
+    /// # Errors
+    /// [`Undecided`] if it cannot be.
+    pub fn decide(&mut self, name: &[u8], value: Option<&[u8]>, out: &mut Vec<ClusterAction>) -> Result<(), Undecided> {
+        self.decisions.decide(self.actor(), name, value)?;
+        self.have_decided(out);
+        Ok(())
+    }
+
+    pub(super) fn have_decided(&self, out: &mut Vec<ClusterAction>) {
+        out.push(ClusterAction::Decided(Arc::new(self.decisions.clone())));
+        for node in self.view.alive.iter().filter(|node| **node != self.me) {
+            self.tell_decisions(*node, out);
+        }
+    }
+
+    pub(super) fn tell_decisions(&self, to: NodeId, out: &mut Vec<ClusterAction>) {
+        if !self.decisions.is_empty() {
+            let decided = Gossip::Decided(self.members.cluster, Box::new(self.decisions.clone()));
+            out.push(ClusterAction::Send(to, decided));
+        }
+    }
+}

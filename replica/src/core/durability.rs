@@ -1,0 +1,96 @@
+//! Holds answers and acknowledgements back until their batch is as durable as promised.
+
+use crate::core::{Action, Core, Durability, Step, Weight};
+use crate::id::PartitionId;
+use crate::message::Ticket;
+use crate::operation::OwnerReport;
+use crate::quorum::Medium;
+use crate::store::BatchSeq;
+
+/// What waits for a batch to be flushed.
+#[derive(Debug)]
+#[expect(clippy::large_enum_variant, reason = "moved once into its queue and once out; a box would cost more")]
+pub(super) enum Held {
+    /// An action, with the weight of the answer that it carries.
+    Action(Action, #[expect(dead_code, reason = "it weighs until it is dropped")] Option<Weight>),
+    /// This node holds the write, too.
+    OwnWrite(Ticket, Medium),
+    /// Where this node stands itself.
+    OwnReport(Ticket, Box<OwnerReport>),
+}
+
+/// What something has to wait for.
+#[derive(Clone, Copy)]
+pub(super) enum Until {
+    /// The promise made to clients and coordinators.
+    Promised(BatchSeq),
+    /// The disk: what others will rely on for good.
+    OnDisk(BatchSeq),
+}
+
+impl Core {
+    pub(super) fn on_flushed(&mut self, step: &mut Step<'_>, seq: BatchSeq) {
+        self.flushed = self.flushed.max(seq);
+        let later = self.held.split_off(&BatchSeq(seq.0 + 1));
+        for held in std::mem::replace(&mut self.held, later).into_values().flatten() {
+            match held {
+                Held::Action(action, _) => step.out.push(action),
+                Held::OwnWrite(ticket, medium) => self.on_held(step, self.me.node, ticket, medium, None),
+                Held::OwnReport(ticket, report) => self.on_inspected(step, self.me.node, ticket, *report),
+            }
+        }
+    }
+
+    /// The last batch that changed the partition.
+    pub(super) fn batch_of(&self, partition: PartitionId) -> BatchSeq {
+        self.partitions[usize::from(partition.number())].as_ref().map_or(BatchSeq::default(), |p| p.last_batch)
+    }
+
+    pub(super) fn release(&mut self, step: &mut Step<'_>, until: Until, action: Action) {
+        match self.waits_for(until) {
+            Some(seq) => {
+                let weight = self.scales.weigh_action(&action);
+                self.hold(seq, Held::Action(action, weight));
+            }
+            None => step.out.push(action),
+        }
+    }
+
+    pub(super) fn hold(&mut self, until: BatchSeq, held: Held) {
+        // Mostly one thing waits for a batch, and room for four is beyond what allocators have at hand.
+        self.held.entry(until).or_insert_with(|| Vec::with_capacity(1)).push(held);
+    }
+
+    /// The batch that an answer about the partition has to wait for.
+    pub(super) fn waits_for_promise(&self, partition: PartitionId) -> Option<BatchSeq> {
+        self.waits_for(Until::Promised(self.batch_of(partition)))
+    }
+
+    pub(super) fn waits_for(&self, until: Until) -> Option<BatchSeq> {
+        let seq = match (until, self.settings.durability) {
+            (Until::Promised(_), Durability::Applied | Durability::Volatile) => return None,
+            (Until::Promised(seq), Durability::Flushed) | (Until::OnDisk(seq), _) => seq,
+        };
+        (seq > self.flushed).then_some(seq)
+    }
+
+    /// What a promise to hold something is worth here, if it is asked to be there.
+    pub(super) fn promised(&self, asked: Medium) -> Medium {
+        match self.settings.durability {
+            Durability::Flushed => Medium::Disk,
+            Durability::Applied => asked,
+            Durability::Volatile => Medium::Memory,
+        }
+    }
+
+    /// What is there of a key, so far as it is in this medium.
+    pub(super) fn told_of(&self, report: OwnerReport, medium: Medium) -> OwnerReport {
+        let is_there = medium == Medium::Memory || self.settings.durability != Durability::Volatile;
+        if is_there { report } else { OwnerReport::default() }
+    }
+
+    /// When this node may say that it holds a batch there.
+    pub(super) fn held_until(&self, medium: Medium, seq: BatchSeq) -> Until {
+        if medium == Medium::Disk { Until::OnDisk(seq) } else { Until::Promised(seq) }
+    }
+}

@@ -1,0 +1,106 @@
+//! Validates the messages of other replicas and dispatches them.
+
+use crate::core::coordinate::Share;
+use crate::core::{Action, Core, MergeReport, Step};
+use crate::id::NodeId;
+use crate::message::{Horizon, Message};
+use crate::partition::Joined;
+use crate::quorum::{Medium, Part};
+
+impl Core {
+    pub(super) fn on_peer(&mut self, step: &mut Step<'_>, from: NodeId, message: Message) {
+        self.hedges.heard(from);
+        let partition = message.partition();
+        if !message.is_sound() {
+            let what = format!("partition {partition}: node {from} sends events that cannot be");
+            return step.out.push(Action::Alarm(what));
+        }
+        if let Some(slot) = self.partitions[usize::from(partition.number())].as_ref() {
+            // It may be shown whatever is here.
+            slot.show();
+            if message.goes_beyond(&slot.last_event()) {
+                if !std::mem::replace(&mut self.amnesia, true) {
+                    step.out.push(Action::Amnesia(Some(from)));
+                }
+                // Who asks is answered all the same: that nothing is written here before this node has another run.
+                if !message.is_request() {
+                    return;
+                }
+            } else if message.goes_beyond(&Horizon::at(step.now.wall_ms, &slot.roster)) {
+                step.out.push(Action::Disbelieved(from));
+                if !message.is_request() {
+                    return;
+                }
+            }
+        }
+        match message {
+            Message::Forward(ticket, request) => self.on_forward(step, from, ticket, request, None),
+            Message::ForwardRead(ticket, request, digest) => {
+                self.on_forward(step, from, ticket, request, Some(Share::Looked(digest)));
+            }
+            Message::ForwardWrite(ticket, request) => {
+                self.on_forward(step, from, ticket, request, Some(Share::Counts));
+            }
+            Message::Forwarded(ticket, _, answer) => self.on_forwarded(step, from, ticket, answer),
+            Message::ForwardedBy(by, ticket, _, answer) => self.on_forwarded(step, by, ticket, answer),
+            Message::Delta(ticket, partition, medium, changes) => {
+                self.on_delta(step, (from, from), ticket, partition, medium, &changes);
+            }
+            Message::DeltaFor(counting, ticket, partition, medium, changes) => {
+                self.on_delta(step, (from, counting), ticket, partition, medium, &changes);
+            }
+            Message::DeltaWritten(ticket, partition, medium, written, changes) => {
+                self.on_written(step, from, ticket, (partition, medium), written, &changes);
+            }
+            Message::DeltaHeld(ticket, _, medium) => self.on_held(step, from, ticket, medium, None),
+            Message::HeldUnder(ticket, _, medium, placement) => {
+                self.on_held(step, from, ticket, medium, Some(placement));
+            }
+            Message::DeltaRefused(ticket, _) => self.on_nothing(step, from, ticket),
+            Message::Fetch(ticket, partition, key, read, digest) => {
+                self.on_fetch(step, from, ticket, partition, &key.0, &read, digest);
+            }
+            Message::FetchedSame(ticket, _) => self.on_fetched(step, (from, Part::Owner), ticket, None),
+            Message::FetchedState(ticket, _, state, clock) => {
+                self.on_fetched(step, (from, Part::Owner), ticket, Some((*state, clock)));
+            }
+            Message::FetchedAside(ticket, _, state) => {
+                self.on_fetched(step, (from, Part::StandIn), ticket, state.map(|it| *it));
+            }
+            Message::FetchedNothing(ticket, _) => self.on_nothing(step, from, ticket),
+            Message::Inspect(ticket, partition, key) => {
+                self.on_inspect(step, (from, ticket), partition, &key.0, Medium::Memory);
+            }
+            Message::InspectStored(ticket, partition, key) => {
+                self.on_inspect(step, (from, ticket), partition, &key.0, Medium::Disk);
+            }
+            Message::Inspected(ticket, _, report) => self.on_inspected(step, from, ticket, *report),
+            Message::Clock(partition, note, clock) => self.on_clock(step, from, partition, note, clock),
+            Message::Verify(partition, comparison) => self.on_verify(step, from, partition, *comparison),
+            Message::Close(partition, actor) => self.on_close(step, from, partition, actor),
+            Message::Closed(partition, actor, dots) => {
+                if let Some(slot) = self.partitions[usize::from(partition.number())].as_mut() {
+                    slot.hear_closed(from, &actor, dots);
+                }
+            }
+            Message::Pull(partition, clock) => self.on_pull(step, from, partition, &clock),
+            Message::Missing(partition, missing) => self.on_missing(step, from, partition, *missing),
+            Message::MustStream(partition) => self.on_must_stream(step, from, partition),
+            Message::Stream(partition, after) => self.on_stream(step, from, partition, after),
+            Message::Unreadable(partition) => self.on_unreadable(from, partition),
+            Message::WhoMayOwn(partition) => self.on_who_may_own(step, from, partition),
+            Message::MayOwn(partition, placement, nodes) => self.on_may_own(step, partition, placement, &nodes),
+            Message::Streamed(partition, range) => self.on_streamed(step, from, partition, &range),
+        }
+    }
+
+    pub(super) fn report(&self, step: &mut Step<'_>, from: NodeId, joined: Joined) {
+        let merged = joined.merges.into_iter().map(|note| Action::Merged(MergeReport { from, note }));
+        step.out.extend(merged);
+        if let Some(dot) = joined.double_spent {
+            step.out.push(Action::Alarm(format!(
+                "dot {dot} names two different writes: node {from} and this one disagree; its actor is in use twice"
+            )));
+        }
+    }
+}

@@ -1,0 +1,76 @@
+//! Changes a partition atomically, as a part of the current event's batch.
+
+use crate::core::{Action, Core, Step};
+use crate::error::StoreError;
+use crate::id::PartitionId;
+use crate::partition::Partition;
+use crate::store::Txn;
+
+impl Core {
+    /// Runs `work` on a partition and adds what it changed to the event's batch. If it fails, nothing has changed.
+    pub(super) fn on_partition<R, E: From<StoreError>>(
+        &mut self,
+        step: &mut Step<'_>,
+        partition: PartitionId,
+        work: impl FnOnce(&mut Partition, &mut Txn<'_>) -> Result<R, E>,
+    ) -> Result<R, E> {
+        let slot = self.partitions.get_mut(usize::from(partition.number())).and_then(Option::as_mut);
+        let Some(slot) = slot else {
+            return Err(StoreError(format!("partition {partition} is not kept by this core")).into());
+        };
+        // What the event has written so far is not in the store yet: it is read through the transaction.
+        let is_first = step.edits.is_empty();
+        let mut txn = Txn::new(step.store, std::mem::take(&mut step.edits));
+        let start = txn.mark();
+        let outcome = match work(slot, &mut txn) {
+            Ok(result) => {
+                slot.seal(&mut txn);
+                let has_changed = txn.has_changed_since(&start);
+                self.last_batch.0 += u64::from(is_first && has_changed);
+                if has_changed {
+                    slot.last_batch = self.last_batch;
+                }
+                Ok(result)
+            }
+            Err(error) => {
+                txn.go_back(&start);
+                // A request that was refused has changed nothing; a store that failed half-way may have.
+                let forgotten = match slot.is_dirty() {
+                    true => slot.forget_changes(&txn),
+                    false => {
+                        slot.forget_touched_orders();
+                        Ok(())
+                    }
+                };
+                Err(forgotten.map_or_else(E::from, |()| error))
+            }
+        };
+        step.edits = txn.into_edits();
+        outcome
+    }
+
+    /// The same where nobody waits for the outcome: a failing store is for the operator.
+    pub(super) fn quietly<R>(
+        &mut self,
+        step: &mut Step<'_>,
+        partition: PartitionId,
+        work: impl FnOnce(&mut Partition, &mut Txn<'_>) -> Result<R, StoreError>,
+    ) -> Option<R> {
+        match self.on_partition(step, partition, work) {
+            Ok(result) => Some(result),
+            Err(error) => {
+                step.out.push(Action::Alarm(format!("partition {partition}: {error}")));
+                None
+            }
+        }
+    }
+
+    /// Does what concerns another partition than the event has changed so far: each change is made beside a copy of
+    /// what the event has changed, to be taken back if it fails, and that is put aside.
+    pub(super) fn apart(&mut self, step: &mut Step<'_>, work: impl FnOnce(&mut Self, &mut Step<'_>)) {
+        let of_others = std::mem::take(&mut step.edits);
+        work(self, step);
+        let own = std::mem::replace(&mut step.edits, of_others);
+        step.edits.extend(own);
+    }
+}

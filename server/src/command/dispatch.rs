@@ -1,0 +1,244 @@
+//! Dispatch: checks a command, then starts its handler on the connection or executes it on the coordinator.
+
+use std::sync::{Arc, Once};
+
+use replica::{Failure, Keys};
+
+use crate::clients::pause::Paused;
+use crate::command::admin::tracking;
+use crate::command::dot::modes;
+use crate::command::limits::check_length;
+use crate::command::monitoring::{self, is_barred};
+use crate::command::requests::call;
+use crate::command::spec::registry::{self, Reentry, inner_of, known};
+use crate::command::spec::{Command, keyless};
+use crate::command::{authorize, events, table, transactions};
+use crate::config::MAX_NAME_BYTES;
+use crate::node::Node;
+use crate::request::arguments::Arguments;
+use crate::request::options;
+use crate::request::session::Session;
+use crate::request::step::Step;
+use crate::resp::Reply;
+use crate::telemetry::latency::Family;
+
+/// Fills the command registry and the ACL catalog. A node does this when it starts; later calls have no effect.
+pub(crate) fn install() {
+    static INSTALLED: Once = Once::new();
+    INSTALLED.call_once(|| {
+        registry::fill(table::all().collect(), Reentry { run_inner: run_unseen, start, execute: carry_out });
+        table::acl_catalog().install();
+    });
+}
+
+/// The command of this name, in any case.
+#[must_use]
+pub fn find(name: &[u8]) -> Option<&'static Command> {
+    install();
+    registry::find(name)
+}
+
+/// Carries out a command that a client has sent, or keeps it for its transaction.
+pub fn run(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
+    if node.monitors.are_there() {
+        monitoring::show(arguments, session, node);
+    }
+    run_unseen(arguments, session, node)
+}
+
+/// The same, of a command that is part of one.
+pub(super) fn run_unseen(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
+    node.stats.command();
+    session.family = Family::NONE;
+    if is_http(arguments.get(0)) {
+        session.closing = true;
+        return Reply::error("ERR this is a request of HTTP, perhaps of a web page: the connection ends here").into();
+    }
+    let command = match check(arguments, session, node) {
+        Ok(command) => command,
+        Err(refused) if arguments.is(0, "EXEC") => return transactions::give_up(&refused, session).into(),
+        Err(refused) => {
+            session.transaction.iter_mut().for_each(|transaction| transaction.is_broken = true);
+            return refused.into();
+        }
+    };
+    session.client.begin(command.name, session.now);
+    session.family = command.family;
+    let ends = || options::inner(arguments).is_some_and(|inner| inner.is(0, "EXEC"));
+    if session.transaction.is_some() && !command.has("no-queue") && !ends() {
+        return transactions::queue(command, arguments, session, node).into();
+    }
+    let begin = |session: &mut Session| {
+        let read = modes::strings_read(command, arguments, session);
+        let step = start(command, arguments, session, node);
+        modes::around(step, read, command, arguments, session, node)
+    };
+    match session.tracking {
+        None => begin(session),
+        Some(_) => tracking::around(begin, command, arguments, session, node),
+    }
+}
+
+fn check(arguments: &Arguments<'_>, session: &Session, node: &Node) -> Result<&'static Command, Reply> {
+    let command = known(arguments)?;
+    if !session.is_authenticated && !command.has("no-auth") {
+        return Err(Reply::error("NOAUTH Authentication required."));
+    }
+    if is_barred(command, session) {
+        return Err(Reply::error("ERR Replica can't interact with the keyspace"));
+    }
+    if !session.user.may_do_all() {
+        authorize::check(command, arguments, session, node)?;
+    }
+    if session.only_subscribes() && !command.has("pubsub-mode") {
+        return Err(Reply::error(format!(
+            "ERR Can't execute '{}': only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT / RESET are allowed in this context",
+            command.name.to_ascii_lowercase()
+        )));
+    }
+    Ok(command)
+}
+
+pub(super) fn start(command: &Command, arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
+    if arguments.len() == 2 && arguments.is(1, "HELP") && WITH_SUBCOMMANDS.contains(&command.name) {
+        let lines = [format!("{} subcommand ..", command.name), command.summary.to_owned()];
+        return Reply::array(lines).into();
+    }
+    match command.here {
+        Some(run) => run(arguments, session, node),
+        None => call(arguments, session, node),
+    }
+}
+
+// Where the keys are
+
+/// Carries one command out on the keys of a partition: the client's only one, or one of a transaction.
+///
+/// # Errors
+/// The store failed, the call is over its memory limit, or a script was stopped: nothing of the batch may stay.
+pub(crate) fn carry_out(
+    arguments: &Arguments<'_>,
+    keys: &mut Keys<'_, '_>,
+    node: &Arc<Node>,
+) -> Result<Reply, Failure> {
+    // Somebody with every right needs no look at them.
+    let session = || {
+        let session = Session::without_connection();
+        match arguments.asker() {
+            Some(asker) => Session { user: Arc::clone(asker), ..session },
+            None => session,
+        }
+    };
+    let is_bound = arguments.asker().is_some_and(|asker| !asker.may_do_all());
+    let permitted = |command: &'static Command| match is_bound {
+        true => authorize::check(command, arguments, &session(), node).map(|_| command),
+        false => Ok(command),
+    };
+    let command = match known(arguments).and_then(permitted) {
+        // Whoever it came from: what has no key is not done at somebody else's.
+        Ok(command) => {
+            match [Some(command), inner_of(arguments)].into_iter().flatten().find(|it| it.is_of_its_node(node)) {
+                Some(of_its_node) => return Ok(keyless(of_its_node)),
+                None => command,
+            }
+        }
+        Err(refused) => return Ok(refused),
+    };
+    let named = match command.keys_in(arguments) {
+        Ok(named) => named,
+        Err(refused) => return Ok(refused),
+    };
+    if let Some(key) = named.iter().find(|key| node.slots.partition_of(key) != keys.partition()) {
+        return Ok(Reply::error(format!(
+            "CROSSSLOT Keys in request don't hash to the same slot: '{}' is not where this is carried out; a script declares its keys (EVAL script 1 key), all of one slot; or begin the cluster with --one-slot",
+            String::from_utf8_lossy(&key[..key.len().min(64)])
+        )));
+    }
+    if let Some(refused) = named.iter().find_map(|key| check_length(key, MAX_NAME_BYTES).err()) {
+        return Ok(refused);
+    }
+    let held_bytes = keys.charged_bytes();
+    let reply = events::around(command, arguments, keys, |keys| match (command.there, command.here) {
+        (Some(run), _) => run(arguments, keys, node).or_else(|refused| refused.into_reply(node)),
+        (None, Some(run)) => {
+            let step = run(arguments, &mut session(), node);
+            take_steps(step, keys, node)
+        }
+        (None, None) => Err(Failure::NotUnderstood),
+    })?;
+    // What the command read is freed by now. Its reply is held until the call ends.
+    keys.set_charged_bytes(held_bytes + reply.size_bytes())?;
+    Ok(reply)
+}
+
+/// Carries out what a command would ask of the replicas, on this one.
+fn take_steps(mut step: Step, keys: &mut Keys<'_, '_>, node: &Arc<Node>) -> Result<Reply, Failure> {
+    loop {
+        let (requests, finish) = match step {
+            Step::Reply(reply) => return Ok(reply),
+            Step::Replies(replies) => return Ok(Reply::Array(replies)),
+            Step::Wait(_) => return Ok(Reply::error("ERR this command cannot be part of a transaction")),
+            Step::Ask(requests, finish) => (requests, finish),
+        };
+        let mut answers = Vec::with_capacity(requests.len());
+        for request in requests {
+            answers.push(crate::command::procedures::answer(&request, keys, node)?);
+        }
+        step = finish(answers, node);
+    }
+}
+
+/// Browsers send what any web page wants to any port: lines of the page's that follow must not be taken for commands.
+fn is_http(name: &[u8]) -> bool {
+    name.len() <= 5 && (name.eq_ignore_ascii_case(b"post") || name.eq_ignore_ascii_case(b"host:"))
+}
+
+/// Must what came before be answered first?
+#[must_use]
+pub fn is_in_turn(arguments: &Arguments<'_>) -> bool {
+    let is_so = |arguments: &Arguments<'_>| find(arguments.get(0)).is_some_and(|command| command.is_in_turn);
+    is_so(arguments) || options::inner(arguments).is_some_and(|inner| is_so(&inner))
+}
+
+/// Does CLIENT PAUSE hold it up? What lets clients go on does not wait, nor who has to say first who he is.
+#[must_use]
+pub fn is_held_up(arguments: &Arguments<'_>, session: &Session, held: Paused) -> bool {
+    let writes = Command::changes_something;
+    let Some(command) = find(arguments.get(0)) else { return false };
+    let ends = || command.name == "EXEC" || inner_of(arguments).is_some_and(|inner| inner.name == "EXEC");
+    let gathered = session.transaction.iter().filter(|_| ends()).flat_map(|it| &it.commands);
+    let mut gathered = gathered.filter_map(|kept| find(&kept[0].0));
+    match held {
+        Paused::Everything => command.name != "CLIENT" && !command.has("no-auth"),
+        Paused::Writes => writes(command) || inner_of(arguments).is_some_and(writes) || gathered.any(writes),
+    }
+}
+
+/// Does the command of this name end when its client has said all it wants to? It may wait for something that somebody
+/// else does, perhaps for ever, or work on for minutes.
+#[must_use]
+pub fn ends_with_client(name: &str) -> bool {
+    find(name.as_bytes()).is_some_and(|command| command.has("blocking") || command.name == "DOT.MAPREDUCE")
+}
+
+/// Those that explain themselves when asked for HELP.
+pub(super) const WITH_SUBCOMMANDS: &[&str] = &[
+    "ACL",
+    "CLIENT",
+    "CLUSTER",
+    "COMMAND",
+    "CONFIG",
+    "LATENCY",
+    "MEMORY",
+    "MODULE",
+    "OBJECT",
+    "PUBSUB",
+    "SCRIPT",
+    "SLOWLOG",
+    "XGROUP",
+    "XINFO",
+    "FUNCTION",
+    "DOT.LAYOUT",
+    "DOT.FAULT",
+    "DOT.BUCKET",
+];

@@ -1,0 +1,120 @@
+//! Size limits on keys, members and values.
+
+use replica::{ByteString, Capabilities};
+
+use crate::config::MAX_NAME_BYTES;
+use crate::keyspace::dump::{Contents, Dump};
+use crate::keyspace::stream::{self, EntryId, group};
+use crate::node::Node;
+use crate::request::arguments::Arguments;
+use crate::resp::Reply;
+
+/// How many bytes of keys one command may multiply into.
+pub(super) const CELLS_TIMES_KEY_BYTES: usize = 32 * 1024 * 1024;
+
+/// Checks the length of a key, channel, consumer group or consumer.
+pub(crate) fn check_name(node: &Node, name: &[u8]) -> Result<(), Reply> {
+    check_length(name, node.config.max_key_bytes.get())
+}
+
+pub(super) fn check_length(name: &[u8], limit: u64) -> Result<(), Reply> {
+    if name.len() as u64 <= limit {
+        return Ok(());
+    }
+    Err(Reply::error(format!(
+        "ERR a key, group, consumer or channel of {} bytes is over the limit of {limit} (CONFIG GET max-key-bytes)",
+        name.len()
+    )))
+}
+
+/// Checks the length of a member or field: it may be as long as a value, once every connected node can store that.
+pub(crate) fn check_member(node: &Node, member: &[u8]) -> Result<(), Reply> {
+    check_value(node, member)?;
+    if member.len() as u64 <= MAX_NAME_BYTES || node.peers.all_have(Capabilities::LONG_NAMES) {
+        return Ok(());
+    }
+    Err(Reply::error(format!(
+        "ERR a member or field of {} bytes is over the limit of {MAX_NAME_BYTES} of an earlier release that a node of this cluster runs: upgrade it first",
+        member.len()
+    )))
+}
+
+pub(crate) fn check_value(node: &Node, value: &[u8]) -> Result<(), Reply> {
+    let limit = node.config.max_value_bytes.get();
+    if value.len() as u64 <= limit {
+        return Ok(());
+    }
+    Err(Reply::error(format!(
+        "ERR a value of {} bytes is over the limit of {limit} (CONFIG SET max-value-bytes changes it)",
+        value.len()
+    )))
+}
+
+/// Each cell carries its key to the disk and to the other owners: a long key with many cells is refused.
+pub(super) fn check_cells(arguments: &Arguments<'_>) -> Result<(), Reply> {
+    check_cells_of(arguments.get(1), arguments.len())
+}
+
+pub(crate) fn check_cells_of(key: &[u8], cells: usize) -> Result<(), Reply> {
+    let key = key.len();
+    if key.saturating_mul(cells) <= CELLS_TIMES_KEY_BYTES {
+        return Ok(());
+    }
+    Err(Reply::error(format!(
+        "ERR {cells} cells under a key of {key} bytes are too much at once: write them with several commands"
+    )))
+}
+
+pub(super) fn names(arguments: &Arguments<'_>, from: usize, node: &Node) -> Result<Vec<ByteString>, Reply> {
+    check_cells(arguments)?;
+    let checked = arguments.skip(from).map(|name| check_member(node, name).map(|()| ByteString::from(name)));
+    checked.collect()
+}
+
+impl Dump {
+    /// May it become that key here? Whatever made it, its parts are held to the limits of what clients write.
+    ///
+    /// # Errors
+    /// What to tell the client.
+    pub fn check(&self, key: &[u8], node: &Node) -> Result<(), Reply> {
+        let (mut cells, mut scores_are_numbers) = (1, true);
+        match &self.contents {
+            Contents::String(value) => check_value(node, &value.0)?,
+            Contents::Set(members) => {
+                cells = members.len();
+                members.iter().try_for_each(|member| check_member(node, &member.0))?;
+            }
+            Contents::Hash(fields) => {
+                cells = fields.len();
+                let both = |(field, value): &(ByteString, ByteString)| {
+                    check_member(node, &field.0).and_then(|()| check_value(node, &value.0))
+                };
+                fields.iter().try_for_each(both)?;
+            }
+            Contents::Sorted(members) => {
+                cells = members.len();
+                scores_are_numbers = members.iter().all(|(_, score)| !score.is_nan());
+                members.iter().try_for_each(|(member, _)| check_member(node, &member.0))?;
+            }
+            Contents::List(elements) => {
+                cells = elements.len();
+                elements.iter().try_for_each(|element| check_value(node, &element.0))?;
+            }
+            Contents::Stream(entries) => {
+                cells = entries.len();
+                let is_sound = |(name, fields): &(ByteString, ByteString)| {
+                    let is_entry = EntryId::from_name(&name.0).is_some() && stream::unpack(&fields.0).is_some();
+                    is_entry || group::note_beside_entries(&name.0).is_some()
+                };
+                if !entries.iter().all(is_sound) {
+                    return Err(Reply::error("ERR Bad data format"));
+                }
+                entries.iter().try_for_each(|(_, fields)| check_value(node, &fields.0))?;
+            }
+        }
+        if !scores_are_numbers {
+            return Err(Reply::error("ERR a score is not a number"));
+        }
+        check_cells_of(key, cells)
+    }
+}

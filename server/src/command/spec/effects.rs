@@ -1,0 +1,138 @@
+//! Classifies calls by their effect: whether they are idempotent, and whether they depend on a key's value.
+
+use replica::{ByteString, Write};
+
+use crate::request::call::Call;
+
+/// Is it a write that adds only, whatever is there?
+pub(crate) fn only_adds(write: &Write) -> bool {
+    match write {
+        Write::Call(call) => postcard::from_bytes(&call.0).is_ok_and(|call: Call| call.only_adds()),
+        _ => true,
+    }
+}
+
+/// The same of all commands of a transaction: what gives a key an end stands behind one that has written it, and entries
+/// of streams are numbered by the node.
+pub(crate) fn all_add(commands: &[Vec<ByteString>]) -> bool {
+    let is_written = |before: &[Vec<ByteString>], key| before.iter().any(|words| words.get(1) == key);
+    commands.iter().enumerate().all(|(at, words)| {
+        let is_numbered = !is_plain(words, &["XADD"]) || words.iter().any(|word| word.0 == b"*");
+        (is_plain(words, &ADDING) && is_numbered)
+            || (is_plain(words, &REPEATABLE_ALONE) && is_written(&commands[..at], words.get(1)))
+    })
+}
+
+/// Commands that leave the same if they are carried out twice,
+const REPEATABLE: [&str; 15] = [
+    "SET", "SETEX", "PSETEX", "MSET", "PERSIST", "DEL", "UNLINK", "HSET", "HMSET", "HDEL", "SADD", "SREM", "ZADD",
+    "ZREM", "PFADD",
+];
+
+/// and those that do by themselves: in a transaction, the key may only come to be behind them.
+const REPEATABLE_ALONE: [&str; 4] = ["EXPIRE", "PEXPIRE", "EXPIREAT", "PEXPIREAT"];
+
+/// Commands that add to what is there, or replace it, and are right whatever that is.
+const ADDING: [&str; 20] = [
+    "SET",
+    "SETEX",
+    "PSETEX",
+    "MSET",
+    "INCR",
+    "DECR",
+    "INCRBY",
+    "DECRBY",
+    "HSET",
+    "HMSET",
+    "HINCRBY",
+    "SADD",
+    "ZADD",
+    "ZINCRBY",
+    "LPUSH",
+    "RPUSH",
+    "XADD",
+    "PFADD",
+    "INCRBYFLOAT",
+    "HINCRBYFLOAT",
+];
+
+/// With these they depend on what is there, or tell it.
+const CONDITIONS: [&str; 8] = ["NX", "XX", "GT", "LT", "CH", "GET", "INCR", "NOMKSTREAM"];
+
+/// Is it one of these commands, without a condition?
+fn is_plain(words: &[ByteString], commands: &[&str]) -> bool {
+    let is_among =
+        |known: &[&str], word: &ByteString| known.iter().any(|it| word.0.eq_ignore_ascii_case(it.as_bytes()));
+    let is_one = words.first().is_some_and(|name| is_among(commands, name));
+    is_one && !words.iter().skip(2).any(|word| is_among(&CONDITIONS, word))
+}
+
+impl Call {
+    /// Does it leave the same if it is carried out twice?
+    pub(crate) fn may_be_repeated(&self) -> bool {
+        match self {
+            Call::Command(words) => is_plain(words, &REPEATABLE) || is_plain(words, &REPEATABLE_ALONE),
+            Call::Transaction { watched, commands } => {
+                watched.is_empty() && commands.iter().all(|words| is_plain(words, &REPEATABLE))
+            }
+            _ => false,
+        }
+    }
+
+    /// Does it add only, and decide nothing by what is there?
+    fn only_adds(&self) -> bool {
+        match self {
+            Call::Command(words) => all_add(std::slice::from_ref(words)),
+            Call::Transaction { watched, commands } => watched.is_empty() && all_add(commands),
+            Call::OnBehalfOf { call, .. } => only_adds(&Write::Call(call.clone())),
+            _ => false,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn what_only_adds_is_right_whatever_is_there() {
+        let words = |text: &str| text.split(' ').map(ByteString::from).collect::<Vec<_>>();
+        let adds = |text: &str| only_adds(&Call::Command(words(text)).to_write());
+        let all = ["SET k v EX 9", "INCR k", "RPUSH l a", "XADD s * f v", "XADD s MAXLEN 9 * f v", "zadd z 1 m"];
+        assert!(all.into_iter().all(adds));
+        let others = ["SET k v NX", "SET k v GET", "APPEND k v", "GETSET k v", "LPOP l", "EXPIRE k 9", "PERSIST k"];
+        assert!(!others.into_iter().any(adds));
+        let others = ["XADD s 5-1 f v", "XADD s NOMKSTREAM * f v", "ZADD z INCR 1 m", "EVAL x 1 k", "LPUSHX l a"];
+        assert!(!others.into_iter().any(adds));
+        let together = |texts: &[&str]| all_add(&texts.iter().map(|text| words(text)).collect::<Vec<_>>());
+        assert!(together(&["SET k v", "EXPIRE k 9", "SADD s m"]));
+        assert!(!together(&["EXPIRE k 9", "SET k v"]) && !together(&["SET k v", "EXPIRE j 9"]));
+        assert!(!together(&["SET k v", "GET k"]));
+    }
+
+    #[test]
+    fn only_what_leaves_the_same_is_repeated() {
+        let words = |text: &str| text.split(' ').map(ByteString::from).collect::<Vec<_>>();
+        let alone = |text: &str| Call::Command(words(text)).may_be_repeated();
+        let together = |texts: &[&str]| {
+            let commands = texts.iter().map(|text| words(text)).collect();
+            Call::Transaction { watched: Vec::new(), commands }.may_be_repeated()
+        };
+        assert!(["SET k v EX 9", "setex k 9 v", "EXPIRE k 9", "PERSIST k", "ZADD z 1 m"].into_iter().all(alone));
+        let others = [
+            "SET k v NX",
+            "SET k v get",
+            "ZADD z INCR 1 m",
+            "EXPIRE k 9 GT",
+            "INCR k",
+            "APPEND k v",
+            "LPUSH k v",
+            "EVAL s 1 k",
+        ];
+        assert!(!others.into_iter().any(alone));
+        assert!(together(&["SET k v", "SADD s m"]));
+        assert!(!together(&["SET k v", "INCR n"]) && !together(&["EXPIRE s 9", "SADD s m"]));
+        let watched = vec![(ByteString::from("k"), 7)];
+        assert!(!Call::Transaction { watched, commands: vec![words("SET k v")] }.may_be_repeated());
+    }
+}

@@ -1,0 +1,100 @@
+//! The registry: finds a command by its name, and gives handlers a way back into the dispatcher.
+//!
+//! Handlers look commands up, and the table of commands names the handlers. The dispatcher above both fills this registry
+//! before the first command, so that neither imports the other.
+
+use std::collections::HashMap;
+use std::sync::{Arc, OnceLock};
+
+use replica::{Failure, Keys};
+
+use crate::command::spec::{Command, RunHere, subcommands};
+use crate::node::Node;
+use crate::request::arguments::Arguments;
+use crate::request::options;
+use crate::request::session::Session;
+use crate::request::step::Step;
+use crate::resp::Reply;
+
+/// Names are few and known: nobody makes them collide.
+type Table = HashMap<Name, &'static Command, foldhash::fast::FixedState>;
+
+/// A name in capitals, as numbers: the first sixteen bytes, the others, and how many there are.
+type Name = (u128, u64, usize);
+
+/// Nothing if it is longer than that of any command.
+fn name_of(name: &[u8]) -> Option<Name> {
+    let (head, tail) = name.split_at(name.len().min(16));
+    let number =
+        |bytes: &[u8]| bytes.iter().fold(0, |number, byte| number << 8 | u128::from(byte.to_ascii_uppercase()));
+    (tail.len() <= 8).then(|| (number(head), number(tail) as u64, name.len()))
+}
+
+/// The entry points of the dispatcher, for commands that run other commands.
+pub(crate) struct Reentry {
+    /// Checks and starts the command inside a `DOT.WITH`.
+    pub(crate) run_inner: RunHere,
+    /// Starts a checked command of a cross-slot transaction.
+    pub(crate) start: fn(&Command, &Arguments<'_>, &mut Session, &Arc<Node>) -> Step,
+    /// Executes a forwarded command, or one of a script or transaction, on the coordinator.
+    pub(crate) execute: fn(&Arguments<'_>, &mut Keys<'_, '_>, &Arc<Node>) -> Result<Reply, Failure>,
+}
+
+struct Registry {
+    commands: Vec<&'static Command>,
+    by_name: Table,
+    reentry: Reentry,
+}
+
+static REGISTRY: OnceLock<Registry> = OnceLock::new();
+
+/// Fills the registry. Only the first call has an effect.
+pub(crate) fn fill(commands: Vec<&'static Command>, reentry: Reentry) {
+    let by_name = commands.iter().filter_map(|it| Some((name_of(it.name.as_bytes())?, *it))).collect();
+    REGISTRY.get_or_init(|| Registry { commands, by_name, reentry });
+}
+
+fn registry() -> &'static Registry {
+    #[cfg(test)]
+    crate::command::dispatch::install();
+    REGISTRY.get().expect("every public entry point installs the commands")
+}
+
+/// All commands, in the order of the table.
+pub(crate) fn all() -> impl Iterator<Item = &'static Command> {
+    registry().commands.iter().copied()
+}
+
+/// The command of this name, in any case.
+pub(crate) fn find(name: &[u8]) -> Option<&'static Command> {
+    registry().by_name.get(&name_of(name)?).copied()
+}
+
+/// The dispatcher's entry points.
+pub(crate) fn reentry() -> &'static Reentry {
+    &registry().reentry
+}
+
+/// The command within a DOT.WITH.
+pub(crate) fn inner_of(arguments: &Arguments<'_>) -> Option<&'static Command> {
+    find(options::inner(arguments)?.get(0))
+}
+
+/// The command, if there is one that takes so many arguments.
+pub(crate) fn known(arguments: &Arguments<'_>) -> Result<&'static Command, Reply> {
+    let command = find(arguments.get(0)).ok_or_else(|| unknown(arguments))?;
+    if !command.takes(arguments.len()) {
+        return Err(Reply::wrong_number_of_arguments(&command.name.to_ascii_lowercase()));
+    }
+    // Those of our own say how they are called.
+    if !command.name.starts_with("DOT.") {
+        subcommands::check(command, arguments)?;
+    }
+    Ok(command)
+}
+
+fn unknown(arguments: &Arguments<'_>) -> Reply {
+    let shown = |bytes: &[u8]| String::from_utf8_lossy(&bytes[..bytes.len().min(128)]).into_owned();
+    let rest: String = arguments.skip(1).take(20).map(|argument| format!("'{}' ", shown(argument))).collect();
+    Reply::error(format!("ERR unknown command '{}', with args beginning with: {}", shown(arguments.get(0)), rest))
+}

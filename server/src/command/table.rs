@@ -1,0 +1,65 @@
+//! The table of all commands.
+
+use crate::acl::Catalog;
+use crate::command::admin::{acl, cluster, connection, monitor, pubsub, server, wait};
+use crate::command::data::{
+    bits, copies, expiry, geo, hashes, hyperloglog, keys, lists, sets, sorted, sorting, streams, strings,
+};
+use crate::command::dot::{anti_entropy, buckets, causal, coverage, export, faults, layout, status, with};
+use crate::command::spec::Command;
+use crate::command::spec::categories::{categories, categories_of_sub};
+use crate::command::spec::subcommands::subcommands;
+use crate::command::{scripting, transactions};
+
+pub(crate) fn all() -> impl Iterator<Item = &'static Command> {
+    [
+        connection::COMMANDS,
+        acl::COMMANDS,
+        cluster::COMMANDS,
+        keys::COMMANDS,
+        expiry::COMMANDS,
+        copies::COMMANDS,
+        strings::COMMANDS,
+        bits::COMMANDS,
+        hyperloglog::COMMANDS,
+        lists::COMMANDS,
+        streams::COMMANDS,
+        streams::groups::COMMANDS,
+        streams::pending::COMMANDS,
+        streams::info::COMMANDS,
+        sorted::COMMANDS,
+        geo::COMMANDS,
+        sorting::COMMANDS,
+        sets::COMMANDS,
+        hashes::COMMANDS,
+        pubsub::COMMANDS,
+        server::COMMANDS,
+        causal::COMMANDS,
+        export::COMMANDS,
+        with::COMMANDS,
+        anti_entropy::COMMANDS,
+        faults::COMMANDS,
+        layout::COMMANDS,
+        transactions::COMMANDS,
+        scripting::COMMANDS,
+        scripting::functions::COMMANDS,
+        coverage::COMMANDS,
+        status::COMMANDS,
+        buckets::COMMANDS,
+        wait::COMMANDS,
+        monitor::COMMANDS,
+    ]
+    .into_iter()
+    .flatten()
+}
+
+/// The commands and subcommands as ACL rules name them.
+pub(super) fn acl_catalog() -> Catalog {
+    let mut catalog = Catalog::default();
+    all().for_each(|command| catalog.add(command.name, &categories(command)));
+    for command in all() {
+        let subcommands = subcommands(command).iter().map(|sub| (sub.name, categories_of_sub(command, sub)));
+        catalog.add_subcommands(command.name, subcommands);
+    }
+    catalog
+}

@@ -1,0 +1,62 @@
+//! Publishes keyspace notifications to the subscribers of this node, or of all nodes.
+
+use replica::{MergeReport, Noted, WriteNote};
+
+use crate::clients::notifications::{EVENTS, Notifications};
+use crate::clients::pubsub::Topic;
+use crate::config::notify_flags::{CONCURRENCY, EVERYWHERE, Flags, KEYEVENT, KEYSPACE};
+use crate::node::Node;
+
+impl Notifications {
+    /// Tells of an event, by its name.
+    pub fn tell(&self, event: &str, key: &[u8], to: &Node) {
+        let flags = self.flags();
+        if flags == Flags::default() {
+            return;
+        }
+        let class = EVENTS.iter().find(|(_, names)| names.contains(&event)).map(|(class, _)| *class);
+        let Some(class) = class.filter(|class| flags.has(*class)) else { return };
+        let is_for_all = flags.has(EVERYWHERE) && class != CONCURRENCY;
+        if !is_for_all && to.pubsub.is_idle() {
+            return;
+        }
+        let publish = |channel: &[u8], message: &[u8]| match is_for_all {
+            true => to.publish_everywhere(Topic::Channel, channel, message),
+            false => to.pubsub.publish(Topic::Channel, channel, message),
+        };
+        if flags.has(KEYSPACE) {
+            publish(&[b"__keyspace@0__:", key].concat(), event.as_bytes());
+        }
+        if flags.has(KEYEVENT) {
+            publish(&[b"__keyevent@0__:", event.as_bytes()].concat(), key);
+        }
+    }
+
+    /// Tells of what was noted of a write.
+    pub fn tell_all(&self, notes: &[WriteNote], to: &Node) {
+        for WriteNote { key, what } in notes {
+            match what {
+                Noted::Own(event) => self.tell(event, key, to),
+                Noted::Ended => self.tell("expired", key, to),
+                Noted::Siblings { before, after, .. } => self.tell_siblings(key, *before, *after, to),
+            }
+        }
+    }
+
+    /// Tells of a merge.
+    pub fn tell_merge(&self, report: &MergeReport, to: &Node) {
+        if self.flags().has(CONCURRENCY) {
+            let note = &report.note;
+            self.tell("merged", &note.key, to);
+            self.tell_siblings(&note.key, note.siblings_before, note.siblings_after, to);
+        }
+    }
+
+    fn tell_siblings(&self, key: &[u8], before: usize, after: usize, to: &Node) {
+        if after > before.max(1) {
+            self.tell("sibling", key, to);
+        } else if before > 1 && after <= 1 {
+            self.tell("resolved", key, to);
+        }
+    }
+}

@@ -1,0 +1,64 @@
+//! Parses the options of `DOT.WITH`.
+
+use replica::QuorumKind;
+
+use crate::keyspace::quorums::Quorums;
+use crate::request::arguments::Arguments;
+use crate::resp::{Reply, parse_integer};
+
+/// What DOT.WITH was told, and where the inner command begins.
+pub(crate) struct With {
+    pub(crate) quorums: Quorums,
+    pub(crate) receipt: bool,
+    pub(crate) inner: usize,
+}
+
+pub(crate) fn with_options(arguments: &Arguments<'_>) -> Result<With, Reply> {
+    let (mut quorums, mut receipt, mut at) = (Quorums::default(), false, 1);
+    while at < arguments.len() {
+        let number = parse_integer(arguments.get(at + 1));
+        let nodes = || {
+            let number = number.and_then(|n| u8::try_from(n).ok()).filter(|n| (1..=replica::MAX_REPLICAS).contains(n));
+            let word = arguments.text(at).to_ascii_uppercase();
+            number.map(Some).ok_or_else(|| Reply::error(format!("ERR {word} takes a number of nodes, 1 to 9")))
+        };
+        if arguments.is(at, "STRICT") {
+            (quorums.kind, at) = (Some(QuorumKind::Strict), at + 1);
+            continue;
+        } else if arguments.is(at, "SLOPPY") {
+            (quorums.kind, at) = (Some(QuorumKind::Sloppy), at + 1);
+            continue;
+        } else if arguments.is(at, "MONOTONIC") {
+            (quorums.write_back, at) = (true, at + 1);
+            continue;
+        } else if arguments.is(at, "RECEIPT") {
+            (receipt, at) = (true, at + 1);
+            continue;
+        } else if arguments.is(at, "R") {
+            quorums.r = nodes()?;
+        } else if arguments.is(at, "W") {
+            quorums.w = nodes()?;
+        } else if arguments.is(at, "PR") {
+            quorums.pr = nodes()?;
+        } else if arguments.is(at, "PW") {
+            quorums.pw = nodes()?;
+        } else if arguments.is(at, "DW") {
+            quorums.dw = nodes()?;
+        } else if arguments.is(at, "TIMEOUT") {
+            let ms = number.and_then(|n| u32::try_from(n).ok()).filter(|ms| (1..=600_000).contains(ms));
+            quorums.timeout_ms = Some(ms.ok_or_else(|| Reply::error("ERR TIMEOUT takes milliseconds, 1 to 600000"))?);
+        } else {
+            break;
+        }
+        at += 2;
+    }
+    Ok(With { quorums, receipt, inner: at })
+}
+
+/// The command within a DOT.WITH.
+pub(crate) fn inner<'a>(arguments: &Arguments<'a>) -> Option<Arguments<'a>> {
+    if !arguments.is(0, "DOT.WITH") {
+        return None;
+    }
+    with_options(arguments).ok().map(|with| arguments.after(with.inner))
+}

@@ -1,0 +1,209 @@
+//! A connection's replies, which leave in the order of its commands however they complete.
+
+use std::cell::{Cell, RefCell};
+use std::collections::VecDeque;
+use std::future::poll_fn;
+use std::rc::Rc;
+use std::task::{Poll, Waker};
+
+use tokio::task::AbortHandle;
+
+use crate::resp::{Protocol, Reply};
+
+/// How many commands of one connection may be under way; then nothing more is read until some are answered.
+const PIPELINE_COMMANDS: usize = 1_024;
+
+/// How many bytes of replies may wait for the client; then nothing more is carried out until it has taken them.
+const WAITING_BYTES: usize = 8 * 1024 * 1024;
+
+/// How many bytes a reply has, as long as nobody knows.
+const FIRST_REPLY_BYTES: usize = WAITING_BYTES / 64;
+
+/// The place of a reply in its connection's order.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct SlotId(u64);
+
+/// Replies on their way out.
+pub struct Outbox {
+    pub(super) ready: RefCell<Vec<u8>>,
+    /// What is filled and cannot leave yet.
+    pub(super) held_bytes: Cell<usize>,
+    /// How many bytes replies have had of late: those of the commands under way may have as many.
+    reply_bytes: Cell<usize>,
+    slots: RefCell<VecDeque<Option<Vec<u8>>>>,
+    first: Cell<u64>,
+    /// Has anything happened since the connection last took what was ready? And who waits for that.
+    pub(super) has_news: Cell<bool>,
+    pub(super) waker: Cell<Option<Waker>>,
+    /// The command that all others of the connection wait for.
+    pub(super) waiting: RefCell<Option<AbortHandle>>,
+    /// The next command, or the last that has begun, is alone: nothing is under way beside it.
+    pub(super) in_turn: Cell<bool>,
+}
+
+impl Default for Outbox {
+    fn default() -> Self {
+        Self {
+            ready: RefCell::default(),
+            held_bytes: Cell::default(),
+            reply_bytes: Cell::new(FIRST_REPLY_BYTES),
+            slots: RefCell::default(),
+            first: Cell::default(),
+            has_news: Cell::default(),
+            waker: Cell::default(),
+            waiting: RefCell::default(),
+            in_turn: Cell::default(),
+        }
+    }
+}
+
+impl Outbox {
+    pub(super) fn open_slot(&self) -> SlotId {
+        let mut slots = self.slots.borrow_mut();
+        slots.push_back(None);
+        SlotId(self.first.get() + slots.len() as u64 - 1)
+    }
+
+    /// The replies to a command are there. Those at the head of the queue can leave.
+    pub fn fill(&self, slot: SlotId, protocol: Protocol, replies: &[Reply]) {
+        let mut slots = self.slots.borrow_mut();
+        let index = (slot.0 - self.first.get()) as usize;
+        let mut ready = self.ready.borrow_mut();
+        if index > 0 {
+            let mut bytes = Vec::with_capacity(32);
+            replies.iter().for_each(|reply| reply.encode(protocol, &mut bytes));
+            self.expect_like(bytes.len());
+            self.held_bytes.set(self.held_bytes.get() + bytes.len());
+            slots[index] = Some(bytes);
+            return;
+        }
+        let before = ready.len();
+        replies.iter().for_each(|reply| reply.encode(protocol, &mut ready));
+        self.expect_like(ready.len() - before);
+        slots.pop_front();
+        self.first.set(self.first.get() + 1);
+        while let Some(Some(_)) = slots.front() {
+            if let Some(Some(bytes)) = slots.pop_front() {
+                self.held_bytes.set(self.held_bytes.get() - bytes.len());
+                ready.extend_from_slice(&bytes);
+            }
+            self.first.set(self.first.get() + 1);
+        }
+        self.wake();
+    }
+
+    /// Long replies are noticed at once, and forgotten by and by.
+    fn expect_like(&self, bytes: usize) {
+        self.reply_bytes.set(bytes.max(self.reply_bytes.get() / 2));
+    }
+
+    /// A command waits for something, and the following ones for it; its reply may be none.
+    pub fn wait(
+        self: &Rc<Self>,
+        slot: SlotId,
+        protocol: Protocol,
+        future: impl Future<Output = Option<Reply>> + 'static,
+    ) {
+        let outbox = Rc::clone(self);
+        let task = tokio::task::spawn_local(async move {
+            let reply = future.await;
+            outbox.waiting.take();
+            outbox.fill(slot, protocol, reply.as_slice());
+        });
+        *self.waiting.borrow_mut() = Some(task.abort_handle());
+        // From now on the connection listens for its client going away.
+        self.wake();
+    }
+
+    pub(super) fn is_waiting(&self) -> bool {
+        self.waiting.borrow().is_some()
+    }
+
+    /// A message that is no reply (of pub/sub): it may stand between any two replies.
+    pub(super) fn push(&self, protocol: Protocol, message: &Reply) {
+        message.encode(protocol, &mut self.ready.borrow_mut());
+    }
+
+    /// May another command be carried out?
+    pub(super) fn has_room(&self) -> bool {
+        let under_way = self.under_way();
+        let expected_bytes = under_way * self.reply_bytes.get();
+        !self.is_waiting()
+            && (under_way == 0 || (!self.in_turn.get() && expected_bytes < WAITING_BYTES))
+            && under_way < PIPELINE_COMMANDS
+            && self.ready_bytes() + self.held_bytes.get() < WAITING_BYTES
+    }
+
+    /// How much waits for the client.
+    pub(super) fn ready_bytes(&self) -> usize {
+        self.ready.borrow().len()
+    }
+
+    pub(super) fn under_way(&self) -> usize {
+        self.slots.borrow().len()
+    }
+
+    pub(super) fn take(&self) -> Vec<u8> {
+        self.has_news.set(false);
+        self.ready.take()
+    }
+
+    fn wake(&self) {
+        self.has_news.set(true);
+        self.waker.take().into_iter().for_each(Waker::wake);
+    }
+
+    /// Waits for something to happen after the last [`Outbox::take`]: a reply that has left already wakes nobody.
+    pub(super) fn news(&self) -> impl Future<Output = ()> {
+        poll_fn(|cx| {
+            if self.has_news.get() {
+                return Poll::Ready(());
+            }
+            self.waker.set(Some(cx.waker().clone()));
+            Poll::Pending
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Begins as many commands as there is room for.
+    fn begin(outbox: &Outbox) -> Vec<crate::runtime::outbox::SlotId> {
+        std::iter::from_fn(|| outbox.has_room().then(|| outbox.open_slot())).collect()
+    }
+
+    fn fill(outbox: &Outbox, slot: crate::runtime::outbox::SlotId, bytes: usize) {
+        outbox.fill(slot, Protocol::Resp2, &[Reply::bulk("x".repeat(bytes))]);
+    }
+
+    #[test]
+    fn as_much_begins_as_replies_like_those_before_would_fill() {
+        let outbox = Outbox::default();
+        let first = begin(&outbox);
+        assert_eq!(first.len(), WAITING_BYTES / FIRST_REPLY_BYTES);
+        first.into_iter().for_each(|slot| fill(&outbox, slot, 1));
+        let many = begin(&outbox);
+        assert_eq!(many.len(), crate::runtime::outbox::PIPELINE_COMMANDS, "short replies are expected");
+        many.into_iter().for_each(|slot| fill(&outbox, slot, WAITING_BYTES / 2_000));
+        outbox.take();
+        let slot = outbox.open_slot();
+        fill(&outbox, slot, WAITING_BYTES / 2);
+        outbox.take();
+        assert_eq!(begin(&outbox).len(), 2, "long ones are");
+    }
+
+    /// What waits for the reply before it takes room as well.
+    #[test]
+    fn nothing_begins_while_too_much_waits_for_one_reply() {
+        let outbox = Outbox::default();
+        let slots: Vec<_> = (0..10).map(|_| outbox.open_slot()).collect();
+        slots[1..].iter().for_each(|slot| fill(&outbox, *slot, WAITING_BYTES / 8));
+        (0..20).for_each(|_| outbox.expect_like(0));
+        assert!(!outbox.has_room());
+        fill(&outbox, slots[0], 1);
+        outbox.take();
+        assert!(outbox.has_room());
+    }
+}

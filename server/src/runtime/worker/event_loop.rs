@@ -1,0 +1,196 @@
+//! A worker's event loop: its mailbox, its tick, and yielding to its connections.
+
+use std::cell::RefCell;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use replica::{Event, Settings, TICK_MS};
+use tokio::net::TcpStream;
+use tokio::sync::mpsc::UnboundedReceiver;
+use tokio_rustls::TlsAcceptor;
+
+use crate::clients::admission::HELD_BYTES;
+use crate::error::Error;
+use crate::node::Node;
+use crate::node::mailbox::ToWorker;
+use crate::os::clock;
+use crate::runtime::worker::settings::settings;
+use crate::runtime::worker::{TURN_MESSAGES, Waiter, Worker, WorkerRef};
+use crate::storage::disk::Progress;
+use crate::storage::disk::view::Piece;
+
+/// The function that serves a client's connection until it closes.
+type Serve<F> = fn(TcpStream, Option<TlsAcceptor>, WorkerRef, Arc<Node>) -> F;
+
+/// For how long messages of other nodes are looked at in a row, but for the last of them: what clients have sent waits
+/// behind them.
+const TURN_TIME: Duration = Duration::from_millis(5);
+
+/// For how long one turn looks at what can wait, but for one message, which may take longer.
+const TURN_OF_BULK: Duration = Duration::from_millis(1);
+
+const TICKS_PER_SECOND: u64 = 1_000 / TICK_MS;
+
+/// Runs a worker on this thread until the process ends.
+pub(crate) async fn run<F: Future<Output = ()> + 'static>(
+    index: usize,
+    node: Arc<Node>,
+    mut inbox: UnboundedReceiver<ToWorker>,
+    serve: Serve<F>,
+    ready: impl FnOnce(),
+) -> Result<(), Error> {
+    let worker = WorkerRef(Rc::new(RefCell::new(Worker::new(index, node)?)), Rc::default());
+    ready();
+    let mut ticks = tokio::time::interval(Duration::from_millis(TICK_MS));
+    ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Skip);
+    let mut turn = Vec::with_capacity(TURN_MESSAGES);
+    // Since when the connections have had no turn.
+    let mut since = Instant::now();
+    loop {
+        let waits = inbox.is_empty();
+        let is_tick = tokio::select! {
+            taken = inbox.recv_many(&mut turn, TURN_MESSAGES) => {
+                if taken == 0 {
+                    return Ok(());
+                }
+                false
+            }
+            due = ticks.tick() => {
+                let now = Instant::now();
+                worker.crowd().tick(now, now.saturating_duration_since(due.into_std()));
+                true
+            }
+            // The connections have their turn before it.
+            () = tokio::task::yield_now(), if worker.has_bulk() => false,
+        };
+        if waits {
+            since = Instant::now();
+        }
+        if is_tick {
+            worker.tick();
+        }
+        for message in turn.drain(..) {
+            worker.receive(message, serve);
+            worker.give_way(&mut since).await;
+        }
+        worker.take_bulk(&inbox);
+        worker.end_turn();
+        // Where there is always something in the inbox, nothing above has waited.
+        worker.give_way(&mut since).await;
+    }
+}
+
+impl WorkerRef {
+    fn receive<F: Future<Output = ()> + 'static>(&self, message: ToWorker, serve: Serve<F>) {
+        match message {
+            ToWorker::Event(event) => self.0.borrow_mut().handle(event),
+            ToWorker::Peer(sent) if sent.message.can_wait() => self.0.borrow_mut().bulk.push(sent),
+            ToWorker::Peer(sent) => self.0.borrow_mut().hear(sent),
+            ToWorker::Disk(progress) => {
+                let worker = &mut *self.0.borrow_mut();
+                worker.bulk.is_disk_on = true;
+                let (Progress::Readable(seq) | Progress::Flushed(seq)) = progress;
+                worker.disk.readable(seq);
+                if matches!(progress, Progress::Flushed(_)) {
+                    worker.handle(Event::Flushed(seq));
+                }
+            }
+            ToWorker::Ask { request, worker, id, client } => {
+                self.0.borrow_mut().ask(request, Waiter::Worker(worker, id), client);
+            }
+            ToWorker::AskFromOutside { request, waits } => {
+                self.0.borrow_mut().ask(request, Waiter::Outside(waits, None), None);
+            }
+            ToWorker::AskWithin { request, waits, budget } => {
+                self.0.borrow_mut().ask(request, Waiter::Outside(waits, Some(budget)), None);
+            }
+            ToWorker::Answered { id, answer, weight } => {
+                let worker = &mut *self.0.borrow_mut();
+                worker.answer(id, answer);
+                let was_full = worker.node.scales.bytes() >= HELD_BYTES;
+                drop(weight);
+                if was_full {
+                    // What was put off may begin.
+                    worker.node.tell_all(&Event::Due);
+                }
+            }
+            ToWorker::Accept(stream, tls, seat) => {
+                let (worker, node) = (self.clone(), Arc::clone(&self.0.borrow().node));
+                match TcpStream::from_std(stream) {
+                    Ok(stream) => drop(tokio::task::spawn_local(async move {
+                        let _seat = seat;
+                        serve(stream, tls, worker, node).await;
+                    })),
+                    Err(why) => tracing::warn!("a connection could not be served: {why}"),
+                }
+            }
+            ToWorker::HandOver(done) => {
+                let worker = &mut *self.0.borrow_mut();
+                let rest = worker.disk.rest();
+                worker.node.peers.after_sending(move || {
+                    rest.into_iter().for_each(Piece::submit);
+                    // Whoever waited may have given up.
+                    let _ = done.send(());
+                });
+            }
+            ToWorker::Reincarnate(incarnation) => self.0.borrow_mut().handle(Event::Reincarnate(incarnation)),
+        }
+    }
+
+    /// Looks at what can wait: at one message at least, and at more as long as nothing else has come.
+    fn take_bulk(&self, inbox: &UnboundedReceiver<ToWorker>) {
+        let until = Instant::now() + TURN_OF_BULK;
+        let worker = &mut *self.0.borrow_mut();
+        while let Some(sent) = worker.bulk.next(worker.disk.staged_bytes()) {
+            worker.hear(sent);
+            if !inbox.is_empty() || Instant::now() > until {
+                break;
+            }
+        }
+    }
+
+    /// Lets the connections have their turn, if they have had none for so long.
+    async fn give_way(&self, since: &mut Instant) {
+        if since.elapsed() > TURN_TIME {
+            self.end_turn();
+            tokio::task::yield_now().await;
+            *since = Instant::now();
+        }
+    }
+
+    fn has_bulk(&self) -> bool {
+        let worker = self.0.borrow();
+        worker.bulk.has_any(worker.disk.staged_bytes())
+    }
+
+    fn tick(&self) {
+        let worker = &mut *self.0.borrow_mut();
+        worker.wall = (Instant::now(), clock::wall());
+        worker.ticks += 1;
+        if worker.ticks.is_multiple_of(TICKS_PER_SECOND) {
+            if worker.index == 0 {
+                worker.node.stats.note_second();
+                while worker.node.clients.keep_within(worker.node.config.clients_bytes.get()) {
+                    worker.node.stats.evict_client();
+                }
+            }
+            let config = &worker.node.config;
+            let limit = Duration::from_millis(config.stream_latency_ms.get());
+            worker.pace.follow(
+                &worker.node.latencies,
+                worker.core.take_streamed(),
+                limit,
+                config.stream_bytes_per_s.get(),
+            );
+        }
+        let stream_bytes_per_s = worker.pace.bytes_per_s() / worker.node.workers() as u64;
+        worker.core.set(Settings { stream_bytes_per_s, ..settings(&worker.node) });
+        worker.handle(Event::Tick);
+        worker.node.stats.end_keys(worker.core.take_ended_keys());
+        worker.node.stats.hedge(worker.core.take_hedges());
+        let standing = worker.core.take_standing();
+        worker.node.peers.note_standing(std::mem::replace(&mut worker.standing_bytes, standing.bytes), standing);
+        worker.node.scrubs.note(worker.index, worker.core.scrubs());
+    }
+}

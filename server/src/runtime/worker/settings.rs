@@ -1,0 +1,53 @@
+//! Derives the replica core's settings from the node's configuration.
+
+use replica::{Repeats, Settings};
+
+use crate::node::{Node, budget};
+use crate::storage::disk::Durability;
+
+pub(super) fn settings(node: &Node) -> Settings {
+    let durability = match node.options.durability {
+        _ if node.options.promises_no_disk() => replica::Durability::Volatile,
+        Durability::Always => replica::Durability::Flushed,
+        Durability::Interval | Durability::None => replica::Durability::Applied,
+    };
+    let stand_in_bytes = node.config.stand_in_bytes.get() / node.workers() as u64;
+    let log_bytes = node.config.log_max_bytes.get() / node.workers() as u64;
+    let timeout_ms = node.config.timeout_ms.get();
+    let repeats_writes = repeats(node.config.retry_writes.get(), node.config.conditional_quorum.get() > 0);
+    let request_bytes = budget::limit(node);
+    Settings {
+        durability,
+        timeout_ms,
+        repeats_writes,
+        stand_in_bytes,
+        log_bytes,
+        request_bytes,
+        expiry_grace_ms: node.config.expiry_grace_ms.get(),
+        labels_ttls: node.peers.all_have(replica::Capabilities::LABELS),
+        ..Settings::default()
+    }
+}
+
+/// What `retry-writes` means. A removal that is done twice could free a lock that somebody else was given in between.
+fn repeats(retry_writes: u64, guards_locks: bool) -> Repeats {
+    match retry_writes {
+        1 if !guards_locks => Repeats::IfEnded,
+        2 if !guards_locks => Repeats::IfGone,
+        _ => Repeats::Never,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn no_write_is_repeated_where_locks_ask_a_quorum() {
+        assert_eq!(
+            [0, 1, 2].map(|setting| repeats(setting, false)),
+            [Repeats::Never, Repeats::IfEnded, Repeats::IfGone]
+        );
+        assert_eq!([0, 1, 2].map(|setting| repeats(setting, true)), [Repeats::Never; 3]);
+    }
+}

@@ -1,0 +1,88 @@
+//! Graceful shutdown: waits for a signal, drains the connections, notifies the other nodes and syncs the disk.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::{Duration, Instant};
+
+use replica::{ClusterAction, Gossip, LAST_WORDS_MS};
+use tokio::runtime::Runtime;
+use tokio::sync::oneshot;
+
+use crate::node::Node;
+use crate::node::drain::Stage;
+use crate::node::mailbox::ToWorker;
+use crate::os::signals::Signals;
+use crate::os::systemd;
+
+impl Node {
+    /// Returns when the node has been asked to end, by a signal or by SHUTDOWN, and has done so: what was under way is
+    /// answered, if that took no longer than `--drain-ms` and no second signal came, and what was answered is on disk.
+    pub fn wait_for_end(self: &Arc<Self>, (runtime, mut signals): (Runtime, Signals)) {
+        runtime.block_on(async {
+            tokio::select! {
+                () = signals.next() => {}
+                () = self.stop.notified() => {}
+            }
+            systemd::stopping(self.options.drain_ms);
+            tokio::select! {
+                () = run(self) => {}
+                () = signals.next() => {}
+            }
+            for worker in 0..self.workers() {
+                let (done, handed_over) = oneshot::channel();
+                self.tell(worker, ToWorker::HandOver(done));
+                // A worker ends only with the process.
+                let _ = handed_over.await;
+            }
+        });
+        // It comes behind everything that waits to be written, and is synced.
+        self.keep_members();
+    }
+}
+
+/// How often the connections are counted.
+const LOOK_TIME: Duration = Duration::from_millis(5);
+
+/// How often the others are told that the node goes, while it answers what they have passed on to it.
+const GOODBYES: u32 = 5;
+
+/// Ends what the node does for others. Everything that was answered may still have to reach the disk.
+pub(crate) async fn run(node: &Arc<Node>) {
+    let (began, limit) = (Instant::now(), Duration::from_millis(node.options.drain_ms));
+    let open = || node.clients.count() + node.drain.pages.load(Ordering::Acquire);
+    let connections = open();
+    tracing::info!(connections, limit_ms = node.options.drain_ms, "the node ends: what is under way is answered");
+    node.drain.stage.send_replace(Stage::Closing);
+    while node.drain.doors.load(Ordering::Acquire) > 0 && began.elapsed() < limit {
+        tokio::time::sleep(LOOK_TIME).await;
+    }
+    node.drain.stage.send_replace(Stage::Draining);
+    while open() > 0 && began.elapsed() < limit {
+        tokio::time::sleep(LOOK_TIME).await;
+    }
+    let (left, took_ms) = (open(), began.elapsed().as_millis() as u64);
+    if left > 0 {
+        tracing::warn!(connections = left, took_ms, "not everybody was answered within --drain-ms");
+    }
+    node.drain.stage.send_replace(Stage::Leaving);
+    // More than once: who is busy may not heed a single word of it.
+    for _ in 0..GOODBYES {
+        if say_goodbye(node) {
+            return;
+        }
+        tokio::time::sleep(Duration::from_millis(LAST_WORDS_MS / 2) / GOODBYES).await;
+    }
+}
+
+/// Tells the others that nobody is heard here any more; says whether there are none.
+fn say_goodbye(node: &Arc<Node>) -> bool {
+    let mut is_alone = true;
+    node.with_cluster(|cluster, _, out| {
+        let members = &cluster.view().members;
+        let word = Gossip::Beat { digest: cluster.digest(), hears_you: false };
+        let others = members.current().map(|(other, _)| *other).filter(|other| *other != node.id);
+        out.extend(others.map(|other| ClusterAction::Send(other, word.clone())));
+        is_alone = cluster.view().alive.len() < 2;
+    });
+    is_alone
+}

@@ -1,0 +1,250 @@
+//! A worker's view of the records: its own unwritten edits, above a record cache, above the engine.
+
+use std::cell::RefCell;
+use std::cmp::Ordering;
+use std::collections::VecDeque;
+use std::iter::Peekable;
+use std::ops::Bound;
+use std::sync::Arc;
+use std::sync::mpsc::{Sender, channel};
+
+use quick_cache::unsync::DefaultLifecycle;
+use replica::{Batch, BatchSeq, DAMAGED, Store, StoreError, Visit, merge_scan, prefix_end};
+
+use crate::storage::disk::{Disk, Edits, Job};
+use crate::storage::engine::{Engine, EngineError, KeyRange};
+
+/// What one worker's cache of records may hold.
+const CACHE_BYTES: u64 = 32 * 1024 * 1024;
+
+/// Larger records are not cached.
+const CACHED_RECORD_BYTES: usize = 4 * 1024;
+
+/// How many pieces of one worker are on their way at once; what comes meanwhile goes with the next piece. Two keep
+/// the disk busy; with more, every read would have to look through as many layers.
+const PIECES_UNDER_WAY: usize = 2;
+
+type Cache = quick_cache::unsync::Cache<Vec<u8>, Option<Vec<u8>>, Weigh, foldhash::quality::RandomState>;
+
+fn cache() -> Cache {
+    Cache::with(100_000, CACHE_BYTES, Weigh, foldhash::quality::RandomState::default(), DefaultLifecycle::default())
+}
+
+#[derive(Clone)]
+struct Weigh;
+
+impl quick_cache::Weighter<Vec<u8>, Option<Vec<u8>>> for Weigh {
+    fn weight(&self, key: &Vec<u8>, record: &Option<Vec<u8>>) -> u64 {
+        // The two allocations and the entry itself cost about as much as a small record.
+        (key.len() + record.as_ref().map_or(0, Vec::len) + 128) as u64
+    }
+}
+
+/// What an edit takes.
+fn size(key: &[u8], edit: Option<&Vec<u8>>) -> usize {
+    key.len() + edit.map_or(0, Vec::len)
+}
+
+/// The records of keys and cells are looked up one by one; the others are scanned, or read once.
+fn is_cached(key: &[u8]) -> bool {
+    matches!(key.first(), Some(b'K' | b'C'))
+}
+
+/// What a worker has written, on its way to the disk.
+#[must_use = "the pieces of a worker are submitted, all and in their order"]
+pub struct Piece {
+    job: Job,
+    to: Sender<Job>,
+}
+
+impl Piece {
+    /// Hands it to the thread that writes.
+    pub fn submit(self) {
+        // The writer ends only with the process.
+        let _ = self.to.send(self.job);
+    }
+}
+
+/// The records as one worker sees them: what it has written and what the database has.
+pub struct DiskView {
+    worker: usize,
+    disk: Disk,
+    staged: Edits,
+    staged_seq: BatchSeq,
+    staged_bytes: usize,
+    /// What is on its way, with its size.
+    layers: VecDeque<(BatchSeq, Arc<Edits>, usize)>,
+    cache: RefCell<Cache>,
+}
+
+impl DiskView {
+    /// Takes a batch: visible at once, and part of the [next piece](DiskView::next_piece).
+    pub fn stage(&mut self, batch: Batch) {
+        self.staged_seq = batch.seq;
+        let cache = self.cache.get_mut();
+        for (key, edit) in batch.edits.iter().filter(|(key, _)| is_cached(key)) {
+            // What nobody has looked at is not there, and need not be.
+            if edit.as_ref().is_some_and(|record| record.len() > CACHED_RECORD_BYTES) {
+                cache.remove(key);
+            } else if let Some(mut known) = cache.get_mut(key) {
+                known.clone_from(edit);
+            }
+        }
+        if self.staged.is_empty() {
+            self.staged_bytes = batch.edits.iter().map(|(key, edit)| size(key, edit.as_ref())).sum();
+            self.staged = batch.edits;
+        } else {
+            for (key, edit) in batch.edits {
+                let (bytes, name_bytes) = (size(&key, edit.as_ref()), key.len());
+                let before = self.staged.insert(key, edit).map_or(0, |edit| name_bytes + edit.map_or(0, |it| it.len()));
+                self.staged_bytes = self.staged_bytes + bytes - before;
+            }
+        }
+    }
+
+    /// How many bytes are yet to be handed to it.
+    pub fn staged_bytes(&self) -> usize {
+        self.staged_bytes
+    }
+
+    /// How many bytes wait for the disk.
+    pub fn backlog_bytes(&self) -> usize {
+        self.staged_bytes + self.layers.iter().map(|(.., bytes)| bytes).sum::<usize>()
+    }
+
+    /// Everything staged, for the disk, unless enough is on its way: then it follows when that is written. A second
+    /// piece goes once it is as large as the first: many little ones would each cost a sync.
+    pub fn next_piece(&mut self) -> Option<Piece> {
+        let is_as_large = |(.., bytes): &(BatchSeq, Arc<Edits>, usize)| self.staged_bytes >= *bytes;
+        let is_due = self.layers.len() < PIECES_UNDER_WAY && self.layers.iter().all(is_as_large);
+        if is_due { self.rest() } else { None }
+    }
+
+    /// The same, however much is on its way.
+    pub fn rest(&mut self) -> Option<Piece> {
+        if self.staged.is_empty() {
+            return None;
+        }
+        let (seq, edits) = (self.staged_seq, Arc::new(std::mem::take(&mut self.staged)));
+        let size_bytes = std::mem::take(&mut self.staged_bytes);
+        self.layers.push_back((seq, Arc::clone(&edits), size_bytes));
+        Some(Piece { job: Job::Batch { worker: self.worker, seq, edits, size_bytes }, to: self.disk.jobs.clone() })
+    }
+
+    /// Batches up to this one are in the database now.
+    pub fn readable(&mut self, upto: BatchSeq) {
+        while self.layers.front().is_some_and(|(seq, ..)| *seq <= upto) {
+            self.layers.pop_front();
+        }
+    }
+
+    fn above(&self) -> impl DoubleEndedIterator<Item = &Edits> {
+        self.layers.iter().map(|(_, edits, _)| edits.as_ref()).chain(std::iter::once(&self.staged))
+    }
+
+    /// What lies above the database between two keys, the newest edit of each record: looked at only as far as it is
+    /// asked for.
+    fn above_within<'v>(&'v self, range: KeyRange<'_>, order: Ordering) -> Layered<'v> {
+        let layers = self.above().rev().map(|edits| {
+            let within = edits.range::<[u8], _>(range).map(|(key, edit)| (key.as_slice(), edit.as_deref()));
+            let within: Box<dyn Iterator<Item = Edit<'v>> + 'v> =
+                if order == Ordering::Less { Box::new(within) } else { Box::new(within.rev()) };
+            within.peekable()
+        });
+        Layered { layers: layers.collect(), order }
+    }
+}
+
+impl Store for DiskView {
+    fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, StoreError> {
+        let cached = is_cached(key);
+        if cached && let Some(record) = self.cache.borrow_mut().get(key) {
+            return Ok(record.clone());
+        }
+        if let Some(edit) = self.above().rev().find_map(|edits| edits.get(key)) {
+            return Ok(edit.clone());
+        }
+        let found = match self.disk.records.get(key) {
+            Err(why @ EngineError::Damaged(_)) => {
+                tracing::error!("{why}; other owners are asked, if there are any");
+                Some(DAMAGED.to_vec())
+            }
+            found => found?,
+        };
+        if cached && found.as_ref().is_none_or(|record| record.len() <= CACHED_RECORD_BYTES) {
+            self.cache.borrow_mut().insert(key.to_vec(), found.clone());
+        }
+        Ok(found)
+    }
+
+    fn scan(&self, prefix: &[u8], from: &[u8], visit: &mut Visit<'_>) -> Result<(), StoreError> {
+        let end = prefix_end(prefix);
+        let Some(range) = range(from.max(prefix), end.as_deref()) else { return Ok(()) };
+        let own = self.above_within(range, Ordering::Less);
+        merge_scan(own, Ordering::Less, visit, |visit| Ok(self.disk.records.scan(range, visit)?))
+    }
+
+    fn scan_back(&self, prefix: &[u8], before: Option<&[u8]>, visit: &mut Visit<'_>) -> Result<(), StoreError> {
+        let end = before.map_or_else(|| prefix_end(prefix), |before| Some(before.to_vec()));
+        let Some(range) = range(prefix, end.as_deref()) else { return Ok(()) };
+        let own = self.above_within(range, Ordering::Greater);
+        merge_scan(own, Ordering::Greater, visit, |visit| Ok(self.disk.records.scan_back(range, visit)?))
+    }
+}
+
+/// A record's key, and what it is now; nothing if it was removed.
+type Edit<'v> = (&'v [u8], Option<&'v [u8]>);
+
+/// Several layers of edits as one, in an order; of edits of one record the newest.
+struct Layered<'v> {
+    /// The newest first.
+    layers: Vec<Peekable<Box<dyn Iterator<Item = Edit<'v>> + 'v>>>,
+    order: Ordering,
+}
+
+impl<'v> Iterator for Layered<'v> {
+    type Item = Edit<'v>;
+
+    fn next(&mut self) -> Option<Edit<'v>> {
+        let mut next: Option<&[u8]> = None;
+        for layer in &mut self.layers {
+            if let Some((key, _)) = layer.peek()
+                && next.is_none_or(|next| (*key).cmp(next) == self.order)
+            {
+                next = Some(key);
+            }
+        }
+        let (key, mut newest) = (next?, None);
+        for layer in &mut self.layers {
+            newest = newest.or(layer.next_if(|(other, _)| *other == key));
+        }
+        newest
+    }
+}
+
+/// The keys from one on and below another; nothing if there can be none.
+fn range<'k>(from: &'k [u8], before: Option<&'k [u8]>) -> Option<KeyRange<'k>> {
+    let is_empty = before.is_some_and(|before| before <= from);
+    (!is_empty).then_some((Bound::Included(from), before.map_or(Bound::Unbounded, Bound::Excluded)))
+}
+
+impl Disk {
+    /// The records as the replicas read them, with nobody who writes.
+    pub(crate) fn reading(records: Arc<dyn Engine>) -> DiskView {
+        Self { records, jobs: channel().0, syncs: Arc::default() }.view(0)
+    }
+
+    /// The view one worker has.
+    #[must_use]
+    pub fn view(&self, worker: usize) -> DiskView {
+        DiskView {
+            worker,
+            disk: self.clone(),
+            staged: Edits::new(),
+            staged_seq: BatchSeq::default(),
+            staged_bytes: 0,
+            layers: VecDeque::new(),
+            cache: RefCell::new(cache()),
+        }
+    }
+}
