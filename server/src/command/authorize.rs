@@ -6,8 +6,9 @@ use std::sync::Arc;
 use replica::ByteString;
 
 use crate::acl::{Access, Catalog, Denied, Occasion, User, Wanted};
+use crate::command::spec::flags::Flags;
 use crate::command::spec::registry::find;
-use crate::command::spec::subcommands::{asked_for, subcommands};
+use crate::command::spec::subcommands::asked_for;
 use crate::command::spec::{Command, access, takes};
 use crate::node::Node;
 use crate::request::arguments::Arguments;
@@ -82,7 +83,7 @@ pub(super) fn note(node: &Node, session: &Session, reason: &'static str, occasio
 
 /// Rights name subcommands: one that is none has no rights, and is told before.
 fn unknown_subcommand(command: &Command, arguments: &Arguments<'_>) -> Option<Reply> {
-    let is_unknown = arguments.len() > 1 && !subcommands(command).is_empty() && asked_for(command, arguments).is_none();
+    let is_unknown = arguments.len() > 1 && !command.subcommands.is_empty() && asked_for(command, arguments).is_none();
     let shown = arguments.text(1);
     is_unknown.then(|| Reply::error(format!("ERR unknown subcommand '{shown}'. Try {} HELP.", command.name)))
 }
@@ -103,7 +104,7 @@ pub(super) fn is_whole(command: &Command, arguments: &Arguments<'_>) -> bool {
 
 fn wanted<'a>(command: &Command, arguments: &Arguments<'a>) -> Wanted<'a> {
     // Whoever may not do anything may still say who he is, or go.
-    if command.has("no-auth") {
+    if command.has(Flags::NO_AUTH) {
         return Wanted::default();
     }
     let (catalog, sub) = (Catalog::get(), asked_for(command, arguments));
@@ -111,15 +112,15 @@ fn wanted<'a>(command: &Command, arguments: &Arguments<'a>) -> Wanted<'a> {
         Some(sub) => catalog.find(&format!("{}|{}", command.name, sub.name).to_ascii_lowercase()),
         None => Some(catalog.id_of(command.name)),
     };
-    let channels = match command.name {
-        "PUBLISH" | "SPUBLISH" => vec![arguments.get(1)],
-        "SUBSCRIBE" | "SSUBSCRIBE" | "PSUBSCRIBE" => arguments.skip(1).collect(),
-        _ => Vec::new(),
+    let channels = if command.has(Flags::SUBSCRIBES) {
+        arguments.skip(1).collect()
+    } else {
+        command.has(Flags::PUBLISHES).then(|| arguments.get(1)).into_iter().collect()
     };
     Wanted {
         command: Some(id.unwrap_or(crate::acl::CommandId::MAX)),
         keys: access::keys(command, sub, arguments),
-        every_key: access::every_key(command),
+        every_key: command.has(Flags::READS_EVERY_KEY).then_some(Access::READ),
         channels,
         channels_are_patterns: command.name == "PSUBSCRIBE",
     }

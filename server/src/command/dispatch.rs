@@ -10,6 +10,7 @@ use crate::command::dot::modes;
 use crate::command::limits::check_length;
 use crate::command::monitoring::{self, is_barred};
 use crate::command::requests::call;
+use crate::command::spec::flags::Flags;
 use crate::command::spec::registry::{self, Reentry, inner_of, known};
 use crate::command::spec::{Command, keyless};
 use crate::command::{authorize, events, table, transactions};
@@ -65,7 +66,7 @@ pub(super) fn run_unseen(arguments: &Arguments<'_>, session: &mut Session, node:
     session.client.begin(command.name, session.now);
     session.family = command.family;
     let ends = || options::inner(arguments).is_some_and(|inner| inner.is(0, "EXEC"));
-    if session.transaction.is_some() && !command.has("no-queue") && !ends() {
+    if session.transaction.is_some() && !command.has(Flags::NO_QUEUE) && !ends() {
         return transactions::queue(command, arguments, session, node).into();
     }
     let begin = |session: &mut Session| {
@@ -81,7 +82,7 @@ pub(super) fn run_unseen(arguments: &Arguments<'_>, session: &mut Session, node:
 
 fn check(arguments: &Arguments<'_>, session: &Session, node: &Node) -> Result<&'static Command, Reply> {
     let command = known(arguments)?;
-    if !session.is_authenticated && !command.has("no-auth") {
+    if !session.is_authenticated && !command.has(Flags::NO_AUTH) {
         return Err(Reply::error("NOAUTH Authentication required."));
     }
     if is_barred(command, session) {
@@ -90,7 +91,7 @@ fn check(arguments: &Arguments<'_>, session: &Session, node: &Node) -> Result<&'
     if !session.user.may_do_all() {
         authorize::check(command, arguments, session, node)?;
     }
-    if session.only_subscribes() && !command.has("pubsub-mode") {
+    if session.only_subscribes() && !command.has(Flags::PUBSUB_MODE) {
         return Err(Reply::error(format!(
             "ERR Can't execute '{}': only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT / RESET are allowed in this context",
             command.name.to_ascii_lowercase()
@@ -100,7 +101,7 @@ fn check(arguments: &Arguments<'_>, session: &Session, node: &Node) -> Result<&'
 }
 
 pub(super) fn start(command: &Command, arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
-    if arguments.len() == 2 && arguments.is(1, "HELP") && WITH_SUBCOMMANDS.contains(&command.name) {
+    if arguments.len() == 2 && arguments.is(1, "HELP") && !command.subcommands.is_empty() {
         let lines = [format!("{} subcommand ..", command.name), command.summary.to_owned()];
         return Reply::array(lines).into();
     }
@@ -196,7 +197,7 @@ fn is_http(name: &[u8]) -> bool {
 /// Must what came before be answered first?
 #[must_use]
 pub fn is_in_turn(arguments: &Arguments<'_>) -> bool {
-    let is_so = |arguments: &Arguments<'_>| find(arguments.get(0)).is_some_and(|command| command.is_in_turn);
+    let is_so = |arguments: &Arguments<'_>| find(arguments.get(0)).is_some_and(|command| command.has(Flags::IN_TURN));
     is_so(arguments) || options::inner(arguments).is_some_and(|inner| is_so(&inner))
 }
 
@@ -209,7 +210,7 @@ pub fn is_held_up(arguments: &Arguments<'_>, session: &Session, held: Paused) ->
     let gathered = session.transaction.iter().filter(|_| ends()).flat_map(|it| &it.commands);
     let mut gathered = gathered.filter_map(|kept| find(&kept[0].0));
     match held {
-        Paused::Everything => command.name != "CLIENT" && !command.has("no-auth"),
+        Paused::Everything => command.name != "CLIENT" && !command.has(Flags::NO_AUTH),
         Paused::Writes => writes(command) || inner_of(arguments).is_some_and(writes) || gathered.any(writes),
     }
 }
@@ -218,27 +219,5 @@ pub fn is_held_up(arguments: &Arguments<'_>, session: &Session, held: Paused) ->
 /// else does, perhaps for ever, or work on for minutes.
 #[must_use]
 pub fn ends_with_client(name: &str) -> bool {
-    find(name.as_bytes()).is_some_and(|command| command.has("blocking") || command.name == "DOT.MAPREDUCE")
+    find(name.as_bytes()).is_some_and(|command| command.has(Flags::BLOCKING) || command.has(Flags::READS_EVERY_KEY))
 }
-
-/// Those that explain themselves when asked for HELP.
-pub(super) const WITH_SUBCOMMANDS: &[&str] = &[
-    "ACL",
-    "CLIENT",
-    "CLUSTER",
-    "COMMAND",
-    "CONFIG",
-    "LATENCY",
-    "MEMORY",
-    "MODULE",
-    "OBJECT",
-    "PUBSUB",
-    "SCRIPT",
-    "SLOWLOG",
-    "XGROUP",
-    "XINFO",
-    "FUNCTION",
-    "DOT.LAYOUT",
-    "DOT.FAULT",
-    "DOT.BUCKET",
-];

@@ -2,6 +2,7 @@
 
 use crate::command::authorize;
 use crate::command::spec::Command;
+use crate::command::spec::flags::Flags;
 use crate::command::spec::registry::{find, known};
 use crate::node::Node;
 use crate::request::arguments::Arguments;
@@ -13,14 +14,14 @@ const REDACTED: &[u8] = b"(redacted)";
 
 /// Who monitors does nothing with keys.
 pub(crate) fn is_barred(command: &Command, session: &Session) -> bool {
-    session.monitors && (command.has("readonly") || command.has("write"))
+    session.monitors && (command.has(Flags::READ_ONLY) || command.has(Flags::WRITE))
 }
 
 /// Shows a command that is about to begin.
 pub(crate) fn show(arguments: &Arguments<'_>, session: &Session, node: &Node) {
     // What is refused is not shown, nor is who may not be known.
     let is_carried_out = |command: &Command| {
-        (session.is_authenticated || command.has("no-auth"))
+        (session.is_authenticated || command.has(Flags::NO_AUTH))
             && !administers(arguments)
             && !is_barred(command, session)
             && authorize::may(&session.user, command, arguments).is_ok()
@@ -43,7 +44,7 @@ fn innermost<'a>(arguments: &Arguments<'a>) -> Arguments<'a> {
 }
 
 fn administers(arguments: &Arguments<'_>) -> bool {
-    find(innermost(arguments).get(0)).is_some_and(|command| command.has("admin"))
+    find(innermost(arguments).get(0)).is_some_and(|command| command.has(Flags::ADMIN))
 }
 
 /// The words of a command, without what is secret among them.

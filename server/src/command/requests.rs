@@ -9,8 +9,9 @@ use replica::{
 };
 
 use crate::command::limits::{check_cells, check_name, check_value};
+use crate::command::spec::here;
 use crate::command::spec::registry::find;
-use crate::command::spec::{Command, KeyPlaces, NO_KEYS, PAIRS, RunThere, effects, there};
+use crate::command::spec::{Command, KeyPlaces, NO_KEYS, PAIRS, RunThere, effects, };
 use crate::config::Setting;
 use crate::keyspace::quorums::Quorums;
 use crate::node::Node;
@@ -353,5 +354,5 @@ pub(super) const fn looks(
     summary: &'static str,
     run: RunThere,
 ) -> Command {
-    Command { here: Some(look), ..there(name, arity, flags, keys, group, summary, run) }
+    here(name, arity, flags, keys, group, summary, look).and_there(run)
 }

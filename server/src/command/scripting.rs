@@ -15,8 +15,11 @@ use std::time::Duration;
 
 use replica::{ByteString, Keys, Operation};
 
+use crate::acl::Access;
 use crate::command::requests::call;
 use crate::command::scripting::interpreter::{check_source, header};
+use crate::command::spec::access::KeyAccess;
+use crate::command::spec::subcommands;
 use crate::command::spec::{ANYWHERE, Command, KeyPlaces, NO_KEYS, here};
 use crate::node::Node;
 use crate::request::arguments::Arguments;
@@ -34,10 +37,20 @@ const EVAL: &[&str] = &["write", "denyoom", "noscript"];
 const EVAL_RO: &[&str] = &["readonly", "noscript"];
 
 pub(super) static COMMANDS: &[Command] = &[
-    here("EVAL", -3, EVAL, KEYS, GROUP, "Carries out a Lua script where its keys are.", eval).and_there(eval_there),
-    here("EVALSHA", -3, EVAL, KEYS, GROUP, "Carries out a script this node knows.", evalsha),
-    here("EVAL_RO", -3, EVAL_RO, KEYS, GROUP, "As EVAL; the script may write nothing.", eval).and_there(eval_there),
-    here("EVALSHA_RO", -3, EVAL_RO, KEYS, GROUP, "As EVALSHA; the script may write nothing.", evalsha),
+    here("EVAL", -3, EVAL, KEYS, GROUP, "Carries out a Lua script where its keys are.", eval)
+        .and_there(eval_there)
+        .access(KeyAccess::All(Access::BOTH))
+        .categories(&["scripting", "slow"]),
+    here("EVALSHA", -3, EVAL, KEYS, GROUP, "Carries out a script this node knows.", evalsha)
+        .access(KeyAccess::All(Access::BOTH))
+        .categories(&["scripting", "slow"]),
+    here("EVAL_RO", -3, EVAL_RO, KEYS, GROUP, "As EVAL; the script may write nothing.", eval)
+        .and_there(eval_there)
+        .access(KeyAccess::All(Access::READ))
+        .categories(&["scripting", "slow"]),
+    here("EVALSHA_RO", -3, EVAL_RO, KEYS, GROUP, "As EVALSHA; the script may write nothing.", evalsha)
+        .access(KeyAccess::All(Access::READ))
+        .categories(&["scripting", "slow"]),
     here(
         "SCRIPT",
         -2,
@@ -46,7 +59,8 @@ pub(super) static COMMANDS: &[Command] = &[
         GROUP,
         "LOAD, EXISTS, FLUSH: scripts this node knows.",
         script,
-    ),
+    )
+    .subcommands(subcommands::SCRIPT),
 ];
 
 fn eval(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {

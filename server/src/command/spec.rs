@@ -3,6 +3,8 @@
 pub(super) mod access;
 pub(crate) mod categories;
 pub(super) mod effects;
+pub(super) mod events;
+pub(super) mod flags;
 pub(crate) mod registry;
 pub(crate) mod subcommands;
 
@@ -10,8 +12,11 @@ use std::sync::Arc;
 
 use replica::Keys;
 
+use crate::command::spec::access::KeyAccess;
+use crate::command::spec::events::Events;
+use crate::command::spec::flags::Flags;
 use crate::command::spec::registry::find;
-use crate::command::spec::subcommands::subcommands;
+use crate::command::spec::subcommands::Subcommand;
 use crate::node::Node;
 use crate::request::arguments::Arguments;
 use crate::request::error::Done;
@@ -19,7 +24,7 @@ use crate::request::options;
 use crate::request::session::Session;
 use crate::request::step::Step;
 use crate::resp::Reply;
-use crate::telemetry::latency::{Family, is_same};
+use crate::telemetry::latency::{Family, };
 
 /// A command carried out where its connection is: it asks the replicas, once or several times.
 type RunHere = fn(&Arguments<'_>, &mut Session, &Arc<Node>) -> Step;
@@ -27,6 +32,8 @@ type RunHere = fn(&Arguments<'_>, &mut Session, &Arc<Node>) -> Step;
 /// A command carried out where its keys are coordinated, all of them in one slot: it decides by what it sees there, in
 /// one atomic batch.
 pub(super) type RunThere = fn(&Arguments<'_>, &mut Keys<'_, '_>, &Arc<Node>) -> Done;
+
+type Destination = for<'a> fn(&Arguments<'a>) -> Option<&'a [u8]>;
 
 /// Where a command's keys stand.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -124,7 +131,14 @@ pub struct Command {
     pub(crate) family: Family,
     /// What it does, in a line.
     pub summary: &'static str,
-    pub(super) is_in_turn: bool,
+    bits: Flags,
+    pub(crate) subcommands: &'static [Subcommand],
+    /// Its ACL categories, where Redis has others than those that follow from its flags and group.
+    categories: Option<&'static [&'static str]>,
+    access: KeyAccess,
+    /// Finds the key that an option names to store the result in.
+    destination: Destination,
+    events: Events,
     pub(super) here: Option<RunHere>,
     pub(super) there: Option<RunThere>,
 }
@@ -135,6 +149,35 @@ impl Command {
         Self { there: Some(run), ..self }
     }
 
+    /// Adds a property.
+    pub(super) const fn with(self, flag: Flags) -> Self {
+        Self { bits: self.bits.and(flag), ..self }
+    }
+
+    pub(super) const fn subcommands(self, subcommands: &'static [Subcommand]) -> Self {
+        Self { subcommands, ..self }
+    }
+
+    /// Overrides its ACL categories.
+    pub(super) const fn categories(self, categories: &'static [&'static str]) -> Self {
+        Self { categories: Some(categories), ..self }
+    }
+
+    /// Overrides the ACL permissions that it needs on its keys.
+    pub(super) const fn access(self, access: KeyAccess) -> Self {
+        Self { access, ..self }
+    }
+
+    /// Says how to find the key that it stores its result in.
+    pub(super) const fn stores(self, destination: Destination) -> Self {
+        Self { destination, ..self }
+    }
+
+    /// Sets its keyspace notifications.
+    pub(super) const fn notifies(self, events: Events) -> Self {
+        Self { events, ..self }
+    }
+
     /// Does it take so many arguments, its name among them?
     pub(super) fn takes(&self, given: usize) -> bool {
         takes(self.arity, given)
@@ -143,29 +186,28 @@ impl Command {
     /// The keys among its arguments, that where it puts its result among them.
     pub(super) fn keys_in<'a>(&self, arguments: &Arguments<'a>) -> Result<Vec<&'a [u8]>, Reply> {
         let mut keys = self.keys.of(arguments)?;
-        keys.extend(access::stored(self, arguments));
+        keys.extend((self.destination)(arguments));
         Ok(keys)
     }
 
     /// Has it to do with the node that is asked, and no keys? What looks at all keys has something to do with them where
     /// they are together.
     pub(super) fn is_of_its_node(&self, node: &Node) -> bool {
-        self.keys == NO_KEYS && !self.has(ANYWHERE) && !(self.has(ALL) && node.slots.are_one())
+        self.keys == NO_KEYS && !self.has(Flags::ANYWHERE) && !(self.has(Flags::ALL_KEYS) && node.slots.are_one())
     }
 
     /// Are there keys of it that stand at no fixed place?
     pub(super) fn has_movable_keys(&self) -> bool {
-        !matches!(self.keys, KeyPlaces::Fixed(..))
-            || matches!(self.name, "SORT" | "SORT_RO" | "GEORADIUS" | "GEORADIUSBYMEMBER")
+        !matches!(self.keys, KeyPlaces::Fixed(..)) || self.has(Flags::MOVABLE_KEYS)
     }
 
-    pub(super) fn has(&self, flag: &str) -> bool {
-        self.flags.contains(&flag)
+    pub(super) fn has(&self, flag: Flags) -> bool {
+        self.bits.has(flag)
     }
 
     /// Does it write, or tell others something?
     pub(super) fn changes_something(&self) -> bool {
-        self.has("write") || matches!(self.name, "PUBLISH" | "SPUBLISH")
+        self.has(Flags::WRITE) || self.has(Flags::PUBLISHES)
     }
 }
 
@@ -178,8 +220,7 @@ pub(super) const fn here(
     summary: &'static str,
     run: RunHere,
 ) -> Command {
-    let (family, is_in_turn) = (Family::of(group), is_among(flags, IN_TURN));
-    Command { name, arity, flags, keys, group, family, summary, is_in_turn, here: Some(run), there: None }
+    Command { here: Some(run), ..row(name, arity, flags, keys, group, summary) }
 }
 
 pub(super) const fn there(
@@ -191,20 +232,35 @@ pub(super) const fn there(
     summary: &'static str,
     run: RunThere,
 ) -> Command {
-    let (family, is_in_turn) = (Family::of(group), is_among(flags, IN_TURN));
-    Command { name, arity, flags, keys, group, family, summary, is_in_turn, here: None, there: Some(run) }
+    row(name, arity, flags, keys, group, summary).and_there(run)
 }
 
-/// Found out when the program is built: each command is asked for it.
-const fn is_among(flags: &[&str], wanted: &str) -> bool {
-    let mut at = 0;
-    while at < flags.len() {
-        if is_same(flags[at].as_bytes(), wanted.as_bytes()) {
-            return true;
-        }
-        at += 1;
+/// A row without a handler.
+const fn row(
+    name: &'static str,
+    arity: i64,
+    flags: &'static [&'static str],
+    keys: KeyPlaces,
+    group: &'static str,
+    summary: &'static str,
+) -> Command {
+    Command {
+        name,
+        arity,
+        flags,
+        keys,
+        group,
+        family: Family::of(group),
+        summary,
+        bits: Flags::named(flags),
+        subcommands: &[],
+        categories: None,
+        access: KeyAccess::ByFlags,
+        destination: |_| None,
+        events: Events::None,
+        here: None,
+        there: None,
     }
-    false
 }
 
 /// It asks in several rounds, or everywhere: what the connection sent before is answered first, and what follows waits
@@ -216,33 +272,19 @@ pub(super) const ANYWHERE: &str = "anywhere";
 
 /// It looks at all keys.
 pub(super) const ALL: &str = "all-keys";
-
 pub(super) const READ: &[&str] = &["readonly"];
-
 pub(super) const READ_IN_TURN: &[&str] = &["readonly", IN_TURN];
-
 pub(super) const WRITE_IN_TURN: &[&str] = &["write", "denyoom", IN_TURN];
-
 pub(super) const REMOVE_IN_TURN: &[&str] = &["write", IN_TURN];
-
 pub(super) const READ_FAST: &[&str] = &["readonly", "fast"];
-
 pub(super) const WRITE: &[&str] = &["write", "denyoom"];
-
 pub(super) const WRITE_FAST: &[&str] = &["write", "denyoom", "fast"];
-
 pub(super) const REMOVE: &[&str] = &["write"];
-
 pub(super) const REMOVE_FAST: &[&str] = &["write", "fast"];
-
 pub(super) const NO_KEYS: KeyPlaces = KeyPlaces::Fixed(0, 0, 0);
-
 pub(super) const ONE_KEY: KeyPlaces = KeyPlaces::Fixed(1, 1, 1);
-
 pub(super) const TWO_KEYS: KeyPlaces = KeyPlaces::Fixed(1, 2, 1);
-
 pub(super) const SECOND: KeyPlaces = KeyPlaces::Fixed(2, 2, 1);
-
 pub(super) const ALL_KEYS: KeyPlaces = KeyPlaces::Fixed(1, -1, 1);
 
 /// `numkeys key ..` behind the command's name.
@@ -250,9 +292,7 @@ pub(super) const COUNTED: KeyPlaces = KeyPlaces::Counted { number: 1, first: fal
 
 /// The same behind one argument more.
 pub(super) const COUNTED_LATER: KeyPlaces = KeyPlaces::Counted { number: 2, first: false };
-
 pub(super) const ALL_BUT_LAST: KeyPlaces = KeyPlaces::Fixed(1, -2, 1);
-
 pub(super) const PAIRS: KeyPlaces = KeyPlaces::Fixed(1, -1, 2);
 
 /// Are these so many arguments?

@@ -8,7 +8,6 @@ use crate::command::data::{
 use crate::command::dot::{anti_entropy, buckets, causal, coverage, export, faults, layout, status, with};
 use crate::command::spec::Command;
 use crate::command::spec::categories::{categories, categories_of_sub};
-use crate::command::spec::subcommands::subcommands;
 use crate::command::{scripting, transactions};
 
 pub(crate) fn all() -> impl Iterator<Item = &'static Command> {
@@ -58,7 +57,7 @@ pub(super) fn acl_catalog() -> Catalog {
     let mut catalog = Catalog::default();
     all().for_each(|command| catalog.add(command.name, &categories(command)));
     for command in all() {
-        let subcommands = subcommands(command).iter().map(|sub| (sub.name, categories_of_sub(command, sub)));
+        let subcommands = command.subcommands.iter().map(|sub| (sub.name, categories_of_sub(command, sub)));
         catalog.add_subcommands(command.name, subcommands);
     }
     catalog

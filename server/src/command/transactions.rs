@@ -8,10 +8,12 @@ use std::sync::Arc;
 
 use replica::{Answer, ByteString, Operation};
 
+use crate::acl::Access;
 use crate::command::data::sorting::looks_elsewhere;
 use crate::command::limits::check_name;
 use crate::command::requests::{Asker, call_on, request};
 use crate::command::scripting::{prepare_for_exec, with_time_to_run};
+use crate::command::spec::access::KeyAccess;
 use crate::command::spec::registry::find;
 use crate::command::spec::{ALL_KEYS, ANYWHERE, Command, IN_TURN, KeyPlaces, NO_KEYS, here, keyless};
 use crate::node::Node;
@@ -42,7 +44,8 @@ pub(super) static COMMANDS: &[Command] = &[
         "transactions",
         "Carries out what was gathered, as one atomic batch.",
         exec,
-    ),
+    )
+    .categories(&["transaction", "slow"]),
     here("DISCARD", 1, FLAGS, NO_KEYS, "transactions", "Forgets what was gathered.", discard),
     here(
         "WATCH",
@@ -52,7 +55,8 @@ pub(super) static COMMANDS: &[Command] = &[
         "transactions",
         "Lets EXEC do nothing if these keys have changed by then.",
         watch,
-    ),
+    )
+    .access(KeyAccess::All(Access::NONE)),
     here("UNWATCH", 1, &["fast", "noscript", ANYWHERE], NO_KEYS, "transactions", "Forgets what was watched.", unwatch),
 ];
 

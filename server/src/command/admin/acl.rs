@@ -8,6 +8,7 @@ use rustls::crypto::ring;
 use crate::acl::{CATEGORIES, Catalog, User, Wanted};
 use crate::clients::pubsub::Topic;
 use crate::command::authorize;
+use crate::command::spec::subcommands;
 use crate::command::spec::subcommands::begin_sub;
 use crate::command::spec::{Command, NO_KEYS, here};
 use crate::node::Node;
@@ -29,7 +30,7 @@ pub(crate) static COMMANDS: &[Command] = &[here(
     "server",
     "SETUSER, GETUSER, DELUSER, LIST, USERS, WHOAMI, CAT, GENPASS, LOG, DRYRUN, SAVE, LOAD: users of this node, and what they may do.",
     acl,
-)];
+).subcommands(subcommands::ACL)];
 
 fn acl(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
     let sub = arguments.word(1);

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use replica::{Member, NodeId, Operation, PartitionId, View};
 
 use crate::command::requests::request;
+use crate::command::spec::subcommands;
 use crate::command::spec::{Command, NO_KEYS, READ_FAST, here};
 use crate::node::Node;
 use crate::request::arguments::Arguments;
@@ -26,8 +27,10 @@ pub(crate) static COMMANDS: &[Command] = &[
         GROUP,
         "SLOTS, SHARDS, NODES, INFO, MYID, KEYSLOT: who owns what.",
         cluster,
-    ),
-    here("READONLY", 1, READ_FAST, NO_KEYS, GROUP, "From now on one replica is enough to answer a read.", readonly),
+    )
+    .subcommands(subcommands::CLUSTER),
+    here("READONLY", 1, READ_FAST, NO_KEYS, GROUP, "From now on one replica is enough to answer a read.", readonly)
+        .categories(&["connection", "fast"]),
     here(
         "READWRITE",
         1,
@@ -36,8 +39,10 @@ pub(crate) static COMMANDS: &[Command] = &[
         GROUP,
         "From now on reads ask as many as the node's settings say.",
         readwrite,
-    ),
-    here("ASKING", 1, READ_FAST, NO_KEYS, GROUP, "Nothing: any node takes any key.", asking),
+    )
+    .categories(&["connection", "fast"]),
+    here("ASKING", 1, READ_FAST, NO_KEYS, GROUP, "Nothing: any node takes any key.", asking)
+        .categories(&["connection", "fast"]),
 ];
 
 /// Slots from one to another, both included, and who coordinates them.

@@ -8,6 +8,7 @@ use crate::clients::ClientType;
 use crate::clients::pause::Paused;
 use crate::command::admin::tracking;
 use crate::command::authorize;
+use crate::command::spec::subcommands;
 use crate::command::spec::subcommands::begin_sub;
 use crate::command::spec::{ANYWHERE, Command, NO_KEYS, here};
 use crate::node::Node;
@@ -44,7 +45,8 @@ pub(crate) static COMMANDS: &[Command] = &[
         GROUP,
         "ID, INFO, LIST, KILL, SETNAME, GETNAME, SETINFO, TRACKING and more.",
         client,
-    ),
+    )
+    .subcommands(subcommands::CLIENT),
 ];
 
 fn ping(arguments: &Arguments<'_>, session: &mut Session, _: &Arc<Node>) -> Step {

@@ -5,6 +5,8 @@ use std::sync::Arc;
 
 use crate::clients::pubsub::Topic;
 use crate::command::limits::check_name;
+use crate::command::spec::flags::Flags;
+use crate::command::spec::subcommands;
 use crate::command::spec::{ALL_KEYS, ANYWHERE, Command, IN_TURN, NO_KEYS, ONE_KEY, here};
 use crate::glob;
 use crate::keyspace::merge_report;
@@ -23,7 +25,8 @@ pub(crate) static COMMANDS: &[Command] = &[
         "pubsub",
         "Follows channels; __dot__:merges has the merges of this node.",
         subscribe,
-    ),
+    )
+    .with(Flags::SUBSCRIBES),
     here(
         "PSUBSCRIBE",
         -2,
@@ -32,7 +35,8 @@ pub(crate) static COMMANDS: &[Command] = &[
         "pubsub",
         "Follows channels by pattern, such as __dot__:merges:user:*.",
         psubscribe,
-    ),
+    )
+    .with(Flags::SUBSCRIBES),
     here("UNSUBSCRIBE", -1, &["pubsub", "pubsub-mode", IN_TURN], NO_KEYS, "pubsub", "Leaves channels.", unsubscribe),
     here("PUNSUBSCRIBE", -1, &["pubsub", "pubsub-mode", IN_TURN], NO_KEYS, "pubsub", "Leaves patterns.", punsubscribe),
     here(
@@ -43,7 +47,8 @@ pub(crate) static COMMANDS: &[Command] = &[
         "pubsub",
         "Sends a message to the channel's subscribers on all nodes; says how many this node has.",
         publish,
-    ),
+    )
+    .with(Flags::PUBLISHES),
     here(
         "SSUBSCRIBE",
         -2,
@@ -52,7 +57,8 @@ pub(crate) static COMMANDS: &[Command] = &[
         "pubsub",
         "Follows channels of one slot; here they reach all nodes as others do.",
         ssubscribe,
-    ),
+    )
+    .with(Flags::SUBSCRIBES),
     here(
         "SUNSUBSCRIBE",
         -1,
@@ -70,7 +76,8 @@ pub(crate) static COMMANDS: &[Command] = &[
         "pubsub",
         "Sends a message to the subscribers of a slot's channel on all nodes; says how many this node has.",
         spublish,
-    ),
+    )
+    .with(Flags::PUBLISHES),
     here(
         "PUBSUB",
         -2,
@@ -79,7 +86,8 @@ pub(crate) static COMMANDS: &[Command] = &[
         "pubsub",
         "CHANNELS, NUMSUB, NUMPAT, SHARDCHANNELS, SHARDNUMSUB of this node.",
         pubsub,
-    ),
+    )
+    .subcommands(subcommands::PUBSUB),
 ];
 
 fn pubsub(arguments: &Arguments<'_>, _: &mut Session, node: &Arc<Node>) -> Step {

@@ -10,8 +10,10 @@ use crate::clients::pubsub::Topic;
 use crate::command::data::keys::counted;
 use crate::command::requests::everywhere_nearby;
 use crate::command::spec::categories::{self, find_either};
+use crate::command::spec::flags::Flags;
 use crate::command::spec::registry::{all, find};
-use crate::command::spec::subcommands::{Subcommand, subcommands};
+use crate::command::spec::subcommands;
+use crate::command::spec::subcommands::Subcommand;
 use crate::command::spec::{ALL, ANYWHERE, Command, IN_TURN, KeyPlaces, NO_KEYS, REDIS_VERSION, here};
 use crate::glob;
 use crate::node::Node;
@@ -30,7 +32,8 @@ const GROUP: &str = "server";
 const NOTIFY: &str = "notify-keyspace-events";
 
 pub(crate) static COMMANDS: &[Command] = &[
-    here("INFO", -1, &["loading", "stale", IN_TURN], NO_KEYS, GROUP, "What is known of this node, as text.", info),
+    here("INFO", -1, &["loading", "stale", IN_TURN], NO_KEYS, GROUP, "What is known of this node, as text.", info)
+        .categories(&["dangerous", "slow"]),
     here(
         "CONFIG",
         -2,
@@ -39,8 +42,11 @@ pub(crate) static COMMANDS: &[Command] = &[
         GROUP,
         "GET pattern ..; SET name value ..; RESETSTAT; REWRITE.",
         config,
-    ),
-    here("COMMAND", -1, &["loading", "stale"], NO_KEYS, "server", "COUNT, LIST, INFO, DOCS, GETKEYS.", command),
+    )
+    .subcommands(subcommands::CONFIG),
+    here("COMMAND", -1, &["loading", "stale"], NO_KEYS, "server", "COUNT, LIST, INFO, DOCS, GETKEYS.", command)
+        .categories(&["connection", "slow"])
+        .subcommands(subcommands::COMMAND),
     here(
         "TIME",
         1,
@@ -50,12 +56,18 @@ pub(crate) static COMMANDS: &[Command] = &[
         "Seconds and microseconds since 1970.",
         time,
     ),
-    here("ROLE", 1, &["loading", "stale", "fast"], NO_KEYS, GROUP, "Every node is a master.", role),
-    here("LASTSAVE", 1, &["loading", "stale", "fast"], NO_KEYS, GROUP, "Now: what is answered is kept.", lastsave),
+    here("ROLE", 1, &["loading", "stale", "fast"], NO_KEYS, GROUP, "Every node is a master.", role).categories(&[
+        "admin",
+        "dangerous",
+        "fast",
+    ]),
+    here("LASTSAVE", 1, &["loading", "stale", "fast"], NO_KEYS, GROUP, "Now: what is answered is kept.", lastsave)
+        .categories(&["admin", "dangerous", "fast"]),
     here("SAVE", 1, &["admin"], NO_KEYS, GROUP, "Nothing: what is answered is kept.", save),
     here("BGSAVE", -1, &["admin"], NO_KEYS, GROUP, "Nothing: what is answered is kept.", bgsave),
     here("BGREWRITEAOF", 1, &["admin"], NO_KEYS, GROUP, "Nothing: the engine compacts by itself.", bgrewriteaof),
-    here("SLOWLOG", -2, &["admin"], NO_KEYS, GROUP, "GET, LEN, RESET: commands that took long.", slowlog),
+    here("SLOWLOG", -2, &["admin"], NO_KEYS, GROUP, "GET, LEN, RESET: commands that took long.", slowlog)
+        .subcommands(subcommands::SLOWLOG),
     here(
         "LATENCY",
         -2,
@@ -64,8 +76,10 @@ pub(crate) static COMMANDS: &[Command] = &[
         GROUP,
         "HISTOGRAM [family ..]: how long commands took; LATEST, HISTORY: nothing.",
         latency,
-    ),
-    here("MODULE", -2, &["admin", "noscript"], NO_KEYS, GROUP, "LIST: there are none.", module),
+    )
+    .subcommands(subcommands::LATENCY),
+    here("MODULE", -2, &["admin", "noscript"], NO_KEYS, GROUP, "LIST: there are none.", module)
+        .subcommands(subcommands::MODULE),
     here("SHUTDOWN", -1, &["admin", "noscript"], NO_KEYS, GROUP, "Ends this node's process.", shutdown),
 ];
 
@@ -498,7 +512,7 @@ fn listed(arguments: &Arguments<'_>) -> Result<Vec<String>, Reply> {
 
 /// Those that are clients' business.
 fn shown() -> impl Iterator<Item = &'static Command> {
-    all().filter(|command| !command.has("hidden"))
+    all().filter(|command| !command.has(Flags::HIDDEN))
 }
 
 /// Flags that are only ours.
@@ -520,7 +534,7 @@ fn entry(command: &Command, sub: Option<&Subcommand>) -> Reply {
     // Without this, clients of clusters look for its first key at a fixed place.
     let moves = (sub.is_none() && !flags.contains(&MOVABLE) && command.has_movable_keys()).then_some(&MOVABLE);
     let flags = flags.iter().filter(|flag| !OWN_FLAGS.contains(flag)).chain(moves);
-    let within = if sub.is_none() { subcommands(command) } else { &[] };
+    let within = if sub.is_none() { command.subcommands } else { &[] };
     let categories = categories::shown(command, sub).into_iter().map(|name| Reply::Simple(name.into()));
     Reply::Array(vec![
         Reply::bulk(name_of(command, sub)),
@@ -542,8 +556,8 @@ fn documentation(command: &Command, sub: Option<&Subcommand>) -> (Reply, Reply) 
         .into_iter()
         .map(|(key, value)| (Reply::copied(key.as_bytes()), Reply::copied(value.as_bytes())))
         .collect();
-    if sub.is_none() && !subcommands(command).is_empty() {
-        let within = subcommands(command).iter().map(|sub| documentation(command, Some(sub)));
+    if sub.is_none() && !command.subcommands.is_empty() {
+        let within = command.subcommands.iter().map(|sub| documentation(command, Some(sub)));
         pairs.push((Reply::copied(b"subcommands"), Reply::Map(within.collect())));
     }
     (Reply::bulk(name_of(command, sub)), Reply::Map(pairs))

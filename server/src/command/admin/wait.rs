@@ -23,7 +23,8 @@ pub(crate) static COMMANDS: &[Command] = &[
         "generic",
         "Waits until so many other owners hold the last write; says how many do.",
         wait,
-    ),
+    )
+    .categories(&["connection", "slow"]),
     here(
         "WAITAOF",
         4,
@@ -32,7 +33,8 @@ pub(crate) static COMMANDS: &[Command] = &[
         "generic",
         "Waits until one owner, and so many others, have the last write on disk; says whether and how many have.",
         wait_for_disk,
-    ),
+    )
+    .categories(&["connection", "slow"]),
 ];
 
 /// How often the owners are asked.

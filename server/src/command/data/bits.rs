@@ -5,9 +5,14 @@ use std::sync::Arc;
 
 use replica::{Answer, ByteString, CellId, CellKind, Keys, Operation, Read};
 
+use crate::acl::Access;
 use crate::command::data::strings::{cut_range, range_of, replace};
 use crate::command::limits::check_name;
 use crate::command::requests::{Asker, call_at, read_kind, request};
+use crate::command::spec::access;
+use crate::command::spec::access::KeyAccess;
+use crate::command::spec::events::Events;
+use crate::command::spec::flags::Flags;
 use crate::command::spec::{Command, KeyPlaces, ONE_KEY, READ, READ_FAST, WRITE, WRITE_IN_TURN, here, there};
 use crate::keyspace::dump::Contents;
 use crate::node::Node;
@@ -22,7 +27,10 @@ use crate::resp::{Reply, parse_integer};
 const GROUP: &str = "bitmap";
 
 pub(crate) static COMMANDS: &[Command] = &[
-    there("SETBIT", 4, WRITE, ONE_KEY, GROUP, "Writes a bit.", setbit),
+    there("SETBIT", 4, WRITE, ONE_KEY, GROUP, "Writes a bit.", setbit)
+        .with(Flags::READS_STRING)
+        .access(KeyAccess::All(Access::BOTH))
+        .notifies(Events::IfWritten("setbit")),
     here("GETBIT", 3, READ_FAST, ONE_KEY, GROUP, "A bit.", getbit),
     here("BITCOUNT", -2, READ, ONE_KEY, GROUP, "How many bits are set.", bitcount),
     here("BITPOS", -3, READ, ONE_KEY, GROUP, "The first bit of a kind.", bitpos),
@@ -34,8 +42,12 @@ pub(crate) static COMMANDS: &[Command] = &[
         GROUP,
         "Combines strings bit by bit; reads, then writes.",
         bitop,
-    ),
-    there("BITFIELD", -2, WRITE, ONE_KEY, GROUP, "Reads and writes integers of any width.", bitfield),
+    )
+    .access(KeyAccess::FirstAndRest(Access::WRITE, Access::READ)),
+    there("BITFIELD", -2, WRITE, ONE_KEY, GROUP, "Reads and writes integers of any width.", bitfield)
+        .with(Flags::READS_STRING)
+        .access(KeyAccess::ByArguments(access::of_bitfield))
+        .notifies(Events::IfWritten("setbit")),
     here("BITFIELD_RO", -2, READ_FAST, ONE_KEY, GROUP, "Reads integers of any width.", bitfield_ro),
 ];
 

@@ -4,8 +4,13 @@ use std::sync::Arc;
 
 use replica::{Answer, CellKind, Keys, Observed, Operation, Read, Write};
 
+use crate::acl::Access;
 use crate::command::limits::check_name;
 use crate::command::requests::{Asker, call, call_at, read, request};
+use crate::command::spec::access::KeyAccess;
+use crate::command::spec::events;
+use crate::command::spec::events::Events;
+use crate::command::spec::subcommands;
 use crate::command::spec::{Command, ONE_KEY, READ, SECOND, TWO_KEYS, WRITE, WRITE_IN_TURN, here, there};
 use crate::keyspace::dump::Dump;
 use crate::node::Node;
@@ -21,13 +26,22 @@ const GROUP: &str = "generic";
 
 pub(crate) static COMMANDS: &[Command] = &[
     here("RENAME", 3, WRITE_IN_TURN, TWO_KEYS, GROUP, "Gives a key another name; at one moment within a slot.", rename)
-        .and_there(rename_there),
+        .and_there(rename_there)
+        .access(KeyAccess::FirstAndRest(Access::BOTH, Access::WRITE))
+        .notifies(Events::Custom(events::rename)),
     here("RENAMENX", 3, WRITE_IN_TURN, TWO_KEYS, GROUP, "The same, if there is no such key yet.", renamenx)
-        .and_there(renamenx_there),
+        .and_there(renamenx_there)
+        .access(KeyAccess::FirstAndRest(Access::BOTH, Access::WRITE))
+        .categories(&["keyspace", "write", "fast"])
+        .notifies(Events::Custom(events::rename)),
     here("COPY", -3, WRITE_IN_TURN, TWO_KEYS, GROUP, "Copies a key; at one moment within a slot.", copy)
-        .and_there(copy_there),
+        .and_there(copy_there)
+        .access(KeyAccess::FirstAndRest(Access::READ, Access::WRITE))
+        .notifies(Events::Custom(events::copy)),
     here("DUMP", 2, READ, ONE_KEY, GROUP, "A key as bytes, in a format of its own.", dump),
-    there("RESTORE", -4, WRITE, ONE_KEY, GROUP, "A key from what DUMP gave.", restore),
+    there("RESTORE", -4, WRITE, ONE_KEY, GROUP, "A key from what DUMP gave.", restore)
+        .categories(&["keyspace", "write", "dangerous", "slow"])
+        .notifies(Events::Custom(events::restore)),
     here(
         "OBJECT",
         -2,
@@ -36,8 +50,12 @@ pub(crate) static COMMANDS: &[Command] = &[
         GROUP,
         "ENCODING, REFCOUNT, IDLETIME, FREQ of a key, as Redis would have it.",
         object,
-    ),
-    here("MEMORY", -2, READ, SECOND, "server", "USAGE key: about how many bytes it takes here.", memory),
+    )
+    .access(KeyAccess::All(Access::NONE))
+    .subcommands(subcommands::OBJECT),
+    here("MEMORY", -2, READ, SECOND, "server", "USAGE key: about how many bytes it takes here.", memory)
+        .access(KeyAccess::All(Access::NONE))
+        .subcommands(subcommands::MEMORY),
 ];
 
 /// What to do with a key under another name.

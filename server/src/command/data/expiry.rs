@@ -5,6 +5,9 @@ use std::sync::Arc;
 use replica::{ByteString, CellKind, Found, Keys, NEVER, Read, Write};
 
 use crate::command::requests::read;
+use crate::command::spec::events;
+use crate::command::spec::events::Events;
+use crate::command::spec::flags::Flags;
 use crate::command::spec::{Command, ONE_KEY, READ_FAST, REMOVE_FAST, WRITE_FAST, here, there};
 use crate::node::Node;
 use crate::request::arguments::Arguments;
@@ -17,11 +20,21 @@ use crate::resp::Reply;
 const GROUP: &str = "generic";
 
 pub(crate) static COMMANDS: &[Command] = &[
-    there("EXPIRE", -3, WRITE_FAST, ONE_KEY, GROUP, "Lets a key end after seconds.", expire),
-    there("PEXPIRE", -3, WRITE_FAST, ONE_KEY, GROUP, "Lets a key end after milliseconds.", pexpire),
-    there("EXPIREAT", -3, WRITE_FAST, ONE_KEY, GROUP, "Lets a key end at a second since 1970.", expireat),
-    there("PEXPIREAT", -3, WRITE_FAST, ONE_KEY, GROUP, "Lets a key end at a millisecond since 1970.", pexpireat),
-    there("PERSIST", 2, REMOVE_FAST, ONE_KEY, GROUP, "Lets a key stay.", persist),
+    there("EXPIRE", -3, WRITE_FAST, ONE_KEY, GROUP, "Lets a key end after seconds.", expire)
+        .with(Flags::SETS_TTL)
+        .notifies(Events::Custom(events::expire)),
+    there("PEXPIRE", -3, WRITE_FAST, ONE_KEY, GROUP, "Lets a key end after milliseconds.", pexpire)
+        .with(Flags::SETS_TTL)
+        .notifies(Events::Custom(events::expire)),
+    there("EXPIREAT", -3, WRITE_FAST, ONE_KEY, GROUP, "Lets a key end at a second since 1970.", expireat)
+        .with(Flags::SETS_TTL)
+        .notifies(Events::Custom(events::expire)),
+    there("PEXPIREAT", -3, WRITE_FAST, ONE_KEY, GROUP, "Lets a key end at a millisecond since 1970.", pexpireat)
+        .with(Flags::SETS_TTL)
+        .notifies(Events::Custom(events::expire)),
+    there("PERSIST", 2, REMOVE_FAST, ONE_KEY, GROUP, "Lets a key stay.", persist)
+        .with(Flags::IDEMPOTENT)
+        .notifies(Events::IfPositive("persist")),
     here("TTL", 2, READ_FAST, ONE_KEY, GROUP, "How many seconds are left.", ttl),
     here("PTTL", 2, READ_FAST, ONE_KEY, GROUP, "How many milliseconds are left.", pttl),
     here("EXPIRETIME", 2, READ_FAST, ONE_KEY, GROUP, "At which second since 1970 it ends.", expiretime),

@@ -5,9 +5,15 @@ use std::sync::Arc;
 
 use replica::{Answer, ByteString, CellId, CellKind, Found, Keys, Operation, Read};
 
+use crate::acl::Access;
 use crate::command::data::sorted::{put, zadd, zadd_there};
 use crate::command::limits::{check_member, check_name};
 use crate::command::requests::{Asker, read_kind, request};
+use crate::command::spec::access;
+use crate::command::spec::access::KeyAccess;
+use crate::command::spec::events;
+use crate::command::spec::events::Events;
+use crate::command::spec::flags::Flags;
 use crate::command::spec::{Command, ONE_KEY, READ, TWO_KEYS, WRITE, WRITE_IN_TURN, here};
 use crate::keyspace::dump::score_of;
 use crate::keyspace::geo::{Area, Place};
@@ -21,7 +27,9 @@ use crate::resp::Reply;
 const GROUP: &str = "geo";
 
 pub(crate) static COMMANDS: &[Command] = &[
-    here("GEOADD", -5, WRITE, ONE_KEY, GROUP, "Puts members at places.", add).and_there(add_there),
+    here("GEOADD", -5, WRITE, ONE_KEY, GROUP, "Puts members at places.", add)
+        .and_there(add_there)
+        .notifies(Events::Custom(events::zadd)),
     here("GEOPOS", -2, READ, ONE_KEY, GROUP, "Where members are.", positions),
     here("GEODIST", -4, READ, ONE_KEY, GROUP, "How far one member is from another.", distance),
     here("GEOHASH", -2, READ, ONE_KEY, GROUP, "Where members are, as geohashes.", hashes),
@@ -34,8 +42,12 @@ pub(crate) static COMMANDS: &[Command] = &[
         GROUP,
         "Keeps members within a circle or box; reads, then writes.",
         search_and_store,
-    ),
-    here("GEORADIUS", -6, WRITE_IN_TURN, ONE_KEY, GROUP, "Members within a circle; perhaps keeps them.", radius),
+    )
+    .access(KeyAccess::FirstAndRest(Access::WRITE, Access::READ)),
+    here("GEORADIUS", -6, WRITE_IN_TURN, ONE_KEY, GROUP, "Members within a circle; perhaps keeps them.", radius)
+        .with(Flags::MOVABLE_KEYS)
+        .access(KeyAccess::All(Access::READ))
+        .stores(access::stored_by_radius::<6>),
     here("GEORADIUS_RO", -6, READ, ONE_KEY, GROUP, "Members within a circle.", radius_only_read),
     here(
         "GEORADIUSBYMEMBER",
@@ -45,7 +57,10 @@ pub(crate) static COMMANDS: &[Command] = &[
         GROUP,
         "Members within a circle around one; perhaps keeps them.",
         radius_of_member,
-    ),
+    )
+    .with(Flags::MOVABLE_KEYS)
+    .access(KeyAccess::All(Access::READ))
+    .stores(access::stored_by_radius::<5>),
     here(
         "GEORADIUSBYMEMBER_RO",
         -5,

@@ -4,9 +4,12 @@ use std::sync::Arc;
 
 use replica::{Answer, CellKind, KeyHash, Operation, PartitionId, Read, Request, Write};
 
+use crate::acl::Access;
 use crate::command::data::key_pages;
 use crate::command::limits::check_name;
 use crate::command::requests::{everywhere, note_all, read, request, tell_missed};
+use crate::command::spec::access::KeyAccess;
+use crate::command::spec::flags::Flags;
 use crate::command::spec::{
     ALL, ALL_KEYS, Command, IN_TURN, NO_KEYS, ONE_KEY, READ_FAST, REMOVE, REMOVE_FAST, REMOVE_IN_TURN, here,
 };
@@ -36,17 +39,31 @@ const GROUP: &str = "generic";
 const READ_ALL: &[&str] = &["readonly", IN_TURN, ALL];
 
 pub(crate) static COMMANDS: &[Command] = &[
-    here("DEL", -2, REMOVE, ALL_KEYS, GROUP, "Removes what is seen of keys.", del),
-    here("UNLINK", -2, REMOVE_FAST, ALL_KEYS, GROUP, "Removes what is seen of keys.", del),
-    here("EXISTS", -2, READ_FAST, ALL_KEYS, GROUP, "How many of the keys there are.", exists),
-    here("TOUCH", -2, READ_FAST, ALL_KEYS, GROUP, "How many of the keys there are.", exists),
-    here("TYPE", 2, READ_FAST, ONE_KEY, GROUP, "The type of a key.", kind),
+    here("DEL", -2, REMOVE, ALL_KEYS, GROUP, "Removes what is seen of keys.", del).with(Flags::IDEMPOTENT),
+    here("UNLINK", -2, REMOVE_FAST, ALL_KEYS, GROUP, "Removes what is seen of keys.", del).with(Flags::IDEMPOTENT),
+    here("EXISTS", -2, READ_FAST, ALL_KEYS, GROUP, "How many of the keys there are.", exists)
+        .access(KeyAccess::All(Access::NONE)),
+    here("TOUCH", -2, READ_FAST, ALL_KEYS, GROUP, "How many of the keys there are.", exists)
+        .access(KeyAccess::All(Access::NONE)),
+    here("TYPE", 2, READ_FAST, ONE_KEY, GROUP, "The type of a key.", kind).access(KeyAccess::All(Access::NONE)),
     here("SCAN", -2, READ_ALL, NO_KEYS, GROUP, "Keys, page by page; from any node.", scan),
-    here("KEYS", 2, READ_ALL, NO_KEYS, GROUP, "All keys that match.", keys_like),
+    here("KEYS", 2, READ_ALL, NO_KEYS, GROUP, "All keys that match.", keys_like).categories(&[
+        "keyspace",
+        "read",
+        "dangerous",
+        "slow",
+    ]),
     here("RANDOMKEY", 1, READ_ALL, NO_KEYS, GROUP, "Some key.", randomkey),
-    here("DBSIZE", 1, READ_ALL, NO_KEYS, "server", "How many keys; each counted once.", dbsize),
-    here("FLUSHALL", -1, REMOVE_IN_TURN, NO_KEYS, "server", "Removes everything that is seen, on all nodes.", flushall),
-    here("FLUSHDB", -1, REMOVE_IN_TURN, NO_KEYS, "server", "The same: there is one database.", flushall),
+    here("DBSIZE", 1, READ_ALL, NO_KEYS, "server", "How many keys; each counted once.", dbsize)
+        .categories(&["keyspace", "read", "fast"]),
+    here("FLUSHALL", -1, REMOVE_IN_TURN, NO_KEYS, "server", "Removes everything that is seen, on all nodes.", flushall)
+        .categories(&["keyspace", "write", "dangerous", "slow"]),
+    here("FLUSHDB", -1, REMOVE_IN_TURN, NO_KEYS, "server", "The same: there is one database.", flushall).categories(&[
+        "keyspace",
+        "write",
+        "dangerous",
+        "slow",
+    ]),
 ];
 
 fn for_each_key(

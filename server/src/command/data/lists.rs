@@ -6,9 +6,14 @@ use std::sync::Arc;
 use crdt::reading;
 use replica::{ByteString, CellKind, CellState, Keys, Position, Read, Start, Write};
 
+use crate::acl::Access;
 use crate::command::data::blocking;
 use crate::command::limits::check_name;
 use crate::command::requests::{looks, read_kind};
+use crate::command::spec::access::KeyAccess;
+use crate::command::spec::events;
+use crate::command::spec::events::Events;
+use crate::command::spec::flags::Flags;
 use crate::command::spec::{
     ALL_BUT_LAST, COUNTED, COUNTED_LATER, Command, IN_TURN, ONE_KEY, READ, READ_FAST, REMOVE, REMOVE_FAST,
     REMOVE_IN_TURN, TWO_KEYS, WRITE, WRITE_FAST, here, there,
@@ -25,21 +30,37 @@ const GROUP: &str = "list";
 const BLOCKING: &[&str] = &["write", "noscript", "blocking", IN_TURN];
 
 pub(crate) static COMMANDS: &[Command] = &[
-    there("LPUSH", -3, WRITE_FAST, ONE_KEY, GROUP, "Puts elements before the first.", lpush),
-    there("RPUSH", -3, WRITE_FAST, ONE_KEY, GROUP, "Puts elements behind the last.", rpush),
-    there("LPUSHX", -3, WRITE_FAST, ONE_KEY, GROUP, "The same, if there is a list.", lpushx),
-    there("RPUSHX", -3, WRITE_FAST, ONE_KEY, GROUP, "The same, if there is a list.", rpushx),
-    there("LPOP", -2, REMOVE_FAST, ONE_KEY, GROUP, "Takes the first; on two sides of a partition perhaps twice.", lpop),
-    there("RPOP", -2, REMOVE_FAST, ONE_KEY, GROUP, "Takes the last; on two sides of a partition perhaps twice.", rpop),
-    here("LLEN", 2, READ_FAST, ONE_KEY, GROUP, "How many elements.", llen),
+    there("LPUSH", -3, WRITE_FAST, ONE_KEY, GROUP, "Puts elements before the first.", lpush)
+        .with(Flags::BLIND_WRITE)
+        .notifies(Events::IfPositive("lpush")),
+    there("RPUSH", -3, WRITE_FAST, ONE_KEY, GROUP, "Puts elements behind the last.", rpush)
+        .with(Flags::BLIND_WRITE)
+        .notifies(Events::IfPositive("rpush")),
+    there("LPUSHX", -3, WRITE_FAST, ONE_KEY, GROUP, "The same, if there is a list.", lpushx)
+        .notifies(Events::IfPositive("lpush")),
+    there("RPUSHX", -3, WRITE_FAST, ONE_KEY, GROUP, "The same, if there is a list.", rpushx)
+        .notifies(Events::IfPositive("rpush")),
+    there("LPOP", -2, REMOVE_FAST, ONE_KEY, GROUP, "Takes the first; on two sides of a partition perhaps twice.", lpop)
+        .access(KeyAccess::All(Access::BOTH))
+        .notifies(Events::IfWritten("lpop")),
+    there("RPOP", -2, REMOVE_FAST, ONE_KEY, GROUP, "Takes the last; on two sides of a partition perhaps twice.", rpop)
+        .access(KeyAccess::All(Access::BOTH))
+        .notifies(Events::IfWritten("rpop")),
+    here("LLEN", 2, READ_FAST, ONE_KEY, GROUP, "How many elements.", llen).access(KeyAccess::All(Access::NONE)),
     here("LRANGE", 4, READ, ONE_KEY, GROUP, "Elements from one place to another.", lrange),
     here("LINDEX", 3, READ, ONE_KEY, GROUP, "The element at a place.", lindex),
     looks("LPOS", -3, READ, ONE_KEY, GROUP, "Where an element stands.", lpos),
-    there("LSET", 4, WRITE, ONE_KEY, GROUP, "Replaces the element at a place.", lset),
-    there("LINSERT", 5, WRITE, ONE_KEY, GROUP, "Puts an element before or behind another.", linsert),
-    there("LREM", 4, REMOVE, ONE_KEY, GROUP, "Removes elements that equal one.", lrem),
-    there("LTRIM", 4, REMOVE, ONE_KEY, GROUP, "Removes what is outside of a range.", ltrim),
-    there("LMOVE", 5, WRITE, TWO_KEYS, GROUP, "Takes from one list and puts into another, of one slot.", lmove),
+    there("LSET", 4, WRITE, ONE_KEY, GROUP, "Replaces the element at a place.", lset)
+        .notifies(Events::IfWritten("lset")),
+    there("LINSERT", 5, WRITE, ONE_KEY, GROUP, "Puts an element before or behind another.", linsert)
+        .notifies(Events::IfPositive("linsert")),
+    there("LREM", 4, REMOVE, ONE_KEY, GROUP, "Removes elements that equal one.", lrem)
+        .notifies(Events::IfPositive("lrem")),
+    there("LTRIM", 4, REMOVE, ONE_KEY, GROUP, "Removes what is outside of a range.", ltrim)
+        .notifies(Events::Custom(events::ltrim)),
+    there("LMOVE", 5, WRITE, TWO_KEYS, GROUP, "Takes from one list and puts into another, of one slot.", lmove)
+        .access(KeyAccess::FirstAndRest(Access::BOTH, Access::WRITE))
+        .notifies(Events::Custom(events::lmove)),
     there(
         "RPOPLPUSH",
         3,
@@ -48,9 +69,13 @@ pub(crate) static COMMANDS: &[Command] = &[
         GROUP,
         "Takes the last and puts it before another list of the slot.",
         rpoplpush,
-    ),
+    )
+    .access(KeyAccess::FirstAndRest(Access::BOTH, Access::WRITE))
+    .notifies(Events::Custom(events::rpoplpush)),
     here("LMPOP", -4, REMOVE_IN_TURN, COUNTED, GROUP, "Takes from the first list that has something.", lmpop)
-        .and_there(lmpop_there),
+        .and_there(lmpop_there)
+        .access(KeyAccess::All(Access::BOTH))
+        .notifies(Events::Custom(events::lmpop)),
     here(
         "BLPOP",
         -3,
@@ -59,7 +84,8 @@ pub(crate) static COMMANDS: &[Command] = &[
         GROUP,
         "LPOP of the first list that has something; waits for one.",
         blpop,
-    ),
+    )
+    .access(KeyAccess::All(Access::BOTH)),
     here(
         "BRPOP",
         -3,
@@ -68,10 +94,14 @@ pub(crate) static COMMANDS: &[Command] = &[
         GROUP,
         "RPOP of the first list that has something; waits for one.",
         brpop,
-    ),
-    here("BLMOVE", 6, BLOCKING, TWO_KEYS, GROUP, "LMOVE; waits for an element.", blmove),
-    here("BRPOPLPUSH", 4, BLOCKING, TWO_KEYS, GROUP, "RPOPLPUSH; waits for an element.", brpoplpush),
-    here("BLMPOP", -5, BLOCKING, COUNTED_LATER, GROUP, "LMPOP; waits for an element.", blmpop),
+    )
+    .access(KeyAccess::All(Access::BOTH)),
+    here("BLMOVE", 6, BLOCKING, TWO_KEYS, GROUP, "LMOVE; waits for an element.", blmove)
+        .access(KeyAccess::FirstAndRest(Access::BOTH, Access::WRITE)),
+    here("BRPOPLPUSH", 4, BLOCKING, TWO_KEYS, GROUP, "RPOPLPUSH; waits for an element.", brpoplpush)
+        .access(KeyAccess::FirstAndRest(Access::BOTH, Access::WRITE)),
+    here("BLMPOP", -5, BLOCKING, COUNTED_LATER, GROUP, "LMPOP; waits for an element.", blmpop)
+        .access(KeyAccess::All(Access::BOTH)),
 ];
 
 /// An end of a list.

@@ -6,9 +6,14 @@ use std::sync::Arc;
 use crdt::reading;
 use replica::{Answer, ByteString, CellId, CellKind, Found, Keys, Operation, Read, Write};
 
+use crate::acl::Access;
 use crate::command::data::scan::{Collection, scan};
 use crate::command::limits::{check_member, check_name, names};
 use crate::command::requests::{Asker, call_at, looks, read_kind, request, write};
+use crate::command::spec::access::KeyAccess;
+use crate::command::spec::events;
+use crate::command::spec::events::Events;
+use crate::command::spec::flags::Flags;
 use crate::command::spec::{
     ALL_KEYS, COUNTED, Command, ONE_KEY, READ, READ_FAST, REMOVE_FAST, TWO_KEYS, WRITE_FAST, WRITE_IN_TURN, here, there,
 };
@@ -25,12 +30,17 @@ use crate::resp::{Reply, parse_integer};
 const GROUP: &str = "set";
 
 pub(crate) static COMMANDS: &[Command] = &[
-    here("SADD", -3, WRITE_FAST, ONE_KEY, GROUP, "Adds members.", sadd),
-    here("SREM", -3, REMOVE_FAST, ONE_KEY, GROUP, "Removes what is seen of members.", srem),
+    here("SADD", -3, WRITE_FAST, ONE_KEY, GROUP, "Adds members.", sadd)
+        .with(Flags::IDEMPOTENT)
+        .with(Flags::BLIND_WRITE)
+        .notifies(Events::IfPositive("sadd")),
+    here("SREM", -3, REMOVE_FAST, ONE_KEY, GROUP, "Removes what is seen of members.", srem)
+        .with(Flags::IDEMPOTENT)
+        .notifies(Events::IfPositive("srem")),
     here("SMEMBERS", 2, READ, ONE_KEY, GROUP, "All members.", smembers),
-    here("SISMEMBER", 3, READ_FAST, ONE_KEY, GROUP, "Is it a member?", sismember),
+    here("SISMEMBER", 3, READ_FAST, ONE_KEY, GROUP, "Is it a member?", sismember).access(KeyAccess::All(Access::NONE)),
     here("SMISMEMBER", -3, READ_FAST, ONE_KEY, GROUP, "Which of them are members?", smismember),
-    here("SCARD", 2, READ_FAST, ONE_KEY, GROUP, "How many members.", scard),
+    here("SCARD", 2, READ_FAST, ONE_KEY, GROUP, "How many members.", scard).access(KeyAccess::All(Access::NONE)),
     there(
         "SPOP",
         -2,
@@ -39,9 +49,13 @@ pub(crate) static COMMANDS: &[Command] = &[
         GROUP,
         "Takes members; on two sides of a partition perhaps the same.",
         spop,
-    ),
+    )
+    .access(KeyAccess::All(Access::BOTH))
+    .notifies(Events::IfWritten("spop")),
     looks("SRANDMEMBER", -2, READ, ONE_KEY, GROUP, "Members by chance.", srandmember),
-    there("SMOVE", 4, WRITE_FAST, TWO_KEYS, GROUP, "Moves a member to another set of the slot.", smove),
+    there("SMOVE", 4, WRITE_FAST, TWO_KEYS, GROUP, "Moves a member to another set of the slot.", smove)
+        .access(KeyAccess::FirstAndRest(Access::BOTH, Access::WRITE))
+        .notifies(Events::Custom(events::smove)),
     here("SSCAN", -3, READ, ONE_KEY, GROUP, "Members, page by page.", sscan),
     here("SINTER", -2, READ, ALL_KEYS, GROUP, "What is in all sets.", sinter),
     here("SUNION", -2, READ, ALL_KEYS, GROUP, "What is in any set.", sunion),
@@ -55,7 +69,8 @@ pub(crate) static COMMANDS: &[Command] = &[
         GROUP,
         "Keeps what is in all sets; reads, then writes.",
         sinterstore,
-    ),
+    )
+    .access(KeyAccess::FirstAndRest(Access::WRITE, Access::READ)),
     here(
         "SUNIONSTORE",
         -3,
@@ -64,7 +79,8 @@ pub(crate) static COMMANDS: &[Command] = &[
         GROUP,
         "Keeps what is in any set; reads, then writes.",
         sunionstore,
-    ),
+    )
+    .access(KeyAccess::FirstAndRest(Access::WRITE, Access::READ)),
     here(
         "SDIFFSTORE",
         -3,
@@ -73,7 +89,8 @@ pub(crate) static COMMANDS: &[Command] = &[
         GROUP,
         "Keeps what is only in the first; reads, then writes.",
         sdiffstore,
-    ),
+    )
+    .access(KeyAccess::FirstAndRest(Access::WRITE, Access::READ)),
 ];
 
 fn changed(written: replica::Written) -> Reply {

@@ -10,6 +10,7 @@ use std::sync::Arc;
 use crdt::rules::Label;
 use replica::{ByteString, CellId, CellKind, Found, Keys, Read, Write};
 
+use crate::acl::Access;
 use crate::command::data::blocking;
 use crate::command::data::scan::{Collection, scan};
 use crate::command::data::sets::{Draws, by_chance, drawn};
@@ -17,6 +18,10 @@ use crate::command::data::sorted::range::{Range, Ranged};
 use crate::command::data::strings::increment;
 use crate::command::limits::{check_cells, check_member, names};
 use crate::command::requests::{call, looks, read_kind, write};
+use crate::command::spec::access::KeyAccess;
+use crate::command::spec::events;
+use crate::command::spec::events::Events;
+use crate::command::spec::flags::Flags;
 use crate::command::spec::{
     ALL_BUT_LAST, COUNTED, COUNTED_LATER, Command, IN_TURN, KeyPlaces, ONE_KEY, READ, READ_FAST, REMOVE, REMOVE_FAST,
     REMOVE_IN_TURN, TWO_KEYS, WRITE_FAST, WRITE_IN_TURN, here, there,
@@ -46,12 +51,20 @@ pub(crate) static COMMANDS: &[Command] = &[
         "Gives members scores; of those given at once the later counts.",
         zadd,
     )
-    .and_there(zadd_there),
-    there("ZINCRBY", 4, WRITE_FAST, ONE_KEY, GROUP, "Adds to a score; concurrent increments add up.", zincrby),
-    here("ZREM", -3, REMOVE_FAST, ONE_KEY, GROUP, "Removes what is seen of members.", zrem),
+    .and_there(zadd_there)
+    .with(Flags::IDEMPOTENT)
+    .with(Flags::BLIND_WRITE)
+    .notifies(Events::Custom(events::zadd)),
+    there("ZINCRBY", 4, WRITE_FAST, ONE_KEY, GROUP, "Adds to a score; concurrent increments add up.", zincrby)
+        .with(Flags::BLIND_WRITE)
+        .access(KeyAccess::All(Access::BOTH))
+        .notifies(Events::Always("zincr")),
+    here("ZREM", -3, REMOVE_FAST, ONE_KEY, GROUP, "Removes what is seen of members.", zrem)
+        .with(Flags::IDEMPOTENT)
+        .notifies(Events::IfPositive("zrem")),
     here("ZSCORE", 3, READ_FAST, ONE_KEY, GROUP, "The score of a member.", zscore),
     here("ZMSCORE", -3, READ_FAST, ONE_KEY, GROUP, "The scores of members.", zmscore),
-    here("ZCARD", 2, READ_FAST, ONE_KEY, GROUP, "How many members.", zcard),
+    here("ZCARD", 2, READ_FAST, ONE_KEY, GROUP, "How many members.", zcard).access(KeyAccess::All(Access::NONE)),
     looks("ZCOUNT", 4, READ_FAST, ONE_KEY, GROUP, "How many have a score in a range.", zcount),
     looks("ZLEXCOUNT", 4, READ_FAST, ONE_KEY, GROUP, "How many have a name in a range.", zlexcount),
     looks("ZRANK", -3, READ_FAST, ONE_KEY, GROUP, "The place of a member, the lowest score first.", zrank),
@@ -62,10 +75,14 @@ pub(crate) static COMMANDS: &[Command] = &[
     looks("ZREVRANGEBYSCORE", -4, READ, ONE_KEY, GROUP, "Members by score, the highest first.", zrevrangebyscore),
     looks("ZRANGEBYLEX", -4, READ, ONE_KEY, GROUP, "Members by name.", zrangebylex),
     looks("ZREVRANGEBYLEX", -4, READ, ONE_KEY, GROUP, "Members by name, the last first.", zrevrangebylex),
-    here("ZRANGESTORE", -5, WRITE_IN_TURN, TWO_KEYS, GROUP, "Keeps a range; reads, then writes.", algebra::zrangestore),
-    there("ZREMRANGEBYRANK", 4, REMOVE, ONE_KEY, GROUP, "Removes members by rank.", zremrangebyrank),
-    there("ZREMRANGEBYSCORE", 4, REMOVE, ONE_KEY, GROUP, "Removes members by score.", zremrangebyscore),
-    there("ZREMRANGEBYLEX", 4, REMOVE, ONE_KEY, GROUP, "Removes members by name.", zremrangebylex),
+    here("ZRANGESTORE", -5, WRITE_IN_TURN, TWO_KEYS, GROUP, "Keeps a range; reads, then writes.", algebra::zrangestore)
+        .access(KeyAccess::FirstAndRest(Access::WRITE, Access::READ)),
+    there("ZREMRANGEBYRANK", 4, REMOVE, ONE_KEY, GROUP, "Removes members by rank.", zremrangebyrank)
+        .notifies(Events::IfPositive("zremrangebyrank")),
+    there("ZREMRANGEBYSCORE", 4, REMOVE, ONE_KEY, GROUP, "Removes members by score.", zremrangebyscore)
+        .notifies(Events::IfPositive("zremrangebyscore")),
+    there("ZREMRANGEBYLEX", 4, REMOVE, ONE_KEY, GROUP, "Removes members by name.", zremrangebylex)
+        .notifies(Events::IfPositive("zremrangebylex")),
     there(
         "ZPOPMIN",
         -2,
@@ -74,7 +91,9 @@ pub(crate) static COMMANDS: &[Command] = &[
         GROUP,
         "Takes the lowest; on two sides of a partition perhaps twice.",
         zpopmin,
-    ),
+    )
+    .access(KeyAccess::All(Access::BOTH))
+    .notifies(Events::IfWritten("zpopmin")),
     there(
         "ZPOPMAX",
         -2,
@@ -83,9 +102,13 @@ pub(crate) static COMMANDS: &[Command] = &[
         GROUP,
         "Takes the highest; on two sides of a partition perhaps twice.",
         zpopmax,
-    ),
+    )
+    .access(KeyAccess::All(Access::BOTH))
+    .notifies(Events::IfWritten("zpopmax")),
     here("ZMPOP", -4, REMOVE_IN_TURN, COUNTED, GROUP, "Takes from the first set that has something.", zmpop)
-        .and_there(zmpop_there),
+        .and_there(zmpop_there)
+        .access(KeyAccess::All(Access::BOTH))
+        .notifies(Events::Custom(events::zmpop)),
     here(
         "BZPOPMIN",
         -3,
@@ -94,7 +117,9 @@ pub(crate) static COMMANDS: &[Command] = &[
         GROUP,
         "ZPOPMIN of the first set that has something; waits.",
         bzpopmin,
-    ),
+    )
+    .access(KeyAccess::All(Access::BOTH))
+    .categories(&["write", "sortedset", "blocking", "fast"]),
     here(
         "BZPOPMAX",
         -3,
@@ -103,8 +128,11 @@ pub(crate) static COMMANDS: &[Command] = &[
         GROUP,
         "ZPOPMAX of the first set that has something; waits.",
         bzpopmax,
-    ),
-    here("BZMPOP", -5, BLOCKING, COUNTED_LATER, GROUP, "ZMPOP; waits for a member.", bzmpop),
+    )
+    .access(KeyAccess::All(Access::BOTH))
+    .categories(&["write", "sortedset", "blocking", "fast"]),
+    here("BZMPOP", -5, BLOCKING, COUNTED_LATER, GROUP, "ZMPOP; waits for a member.", bzmpop)
+        .access(KeyAccess::All(Access::BOTH)),
     looks("ZRANDMEMBER", -2, READ, ONE_KEY, GROUP, "Members by chance.", zrandmember),
     here("ZSCAN", -3, READ, ONE_KEY, GROUP, "Members and scores, page by page.", zscan),
     here("ZUNION", -3, READ, COUNTED, GROUP, "What is in any set, with scores put together.", algebra::zunion),
@@ -119,7 +147,8 @@ pub(crate) static COMMANDS: &[Command] = &[
         GROUP,
         "Keeps what is in any set; reads, then writes.",
         algebra::zunionstore,
-    ),
+    )
+    .access(KeyAccess::FirstAndRest(Access::WRITE, Access::READ)),
     here(
         "ZINTERSTORE",
         -4,
@@ -128,7 +157,8 @@ pub(crate) static COMMANDS: &[Command] = &[
         GROUP,
         "Keeps what is in all sets; reads, then writes.",
         algebra::zinterstore,
-    ),
+    )
+    .access(KeyAccess::FirstAndRest(Access::WRITE, Access::READ)),
     here(
         "ZDIFFSTORE",
         -4,
@@ -137,7 +167,8 @@ pub(crate) static COMMANDS: &[Command] = &[
         GROUP,
         "Keeps what is only in the first; reads, then writes.",
         algebra::zdiffstore,
-    ),
+    )
+    .access(KeyAccess::FirstAndRest(Access::WRITE, Access::READ)),
 ];
 
 /// A member with its score, in the order of a sorted set.

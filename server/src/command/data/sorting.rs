@@ -6,9 +6,13 @@ use std::sync::Arc;
 
 use replica::{Answer, ByteString, CellId, CellKind, Found, Operation, Read, Request};
 
+use crate::acl::Access;
 use crate::command::authorize::may_read_all;
 use crate::command::limits::check_name;
 use crate::command::requests::{Asker, call_at, request_with};
+use crate::command::spec::access;
+use crate::command::spec::access::KeyAccess;
+use crate::command::spec::flags::Flags;
 use crate::command::spec::{Command, ONE_KEY, READ_IN_TURN, WRITE_IN_TURN, here};
 use crate::keyspace::dump::{Contents, Dump};
 use crate::node::Node;
@@ -22,8 +26,15 @@ use crate::request::values::winner;
 use crate::resp::Reply;
 
 pub(crate) static COMMANDS: &[Command] = &[
-    here("SORT", -2, WRITE_IN_TURN, ONE_KEY, "generic", "Elements in an order; reads, then perhaps writes.", sort),
-    here("SORT_RO", -2, READ_IN_TURN, ONE_KEY, "generic", "Elements in an order.", sort_ro),
+    here("SORT", -2, WRITE_IN_TURN, ONE_KEY, "generic", "Elements in an order; reads, then perhaps writes.", sort)
+        .with(Flags::MOVABLE_KEYS)
+        .access(KeyAccess::All(Access::READ))
+        .stores(access::stored_by_sort)
+        .categories(&["write", "set", "sortedset", "list", "dangerous", "slow"]),
+    here("SORT_RO", -2, READ_IN_TURN, ONE_KEY, "generic", "Elements in an order.", sort_ro)
+        .with(Flags::MOVABLE_KEYS)
+        .access(KeyAccess::All(Access::READ))
+        .categories(&["read", "set", "sortedset", "list", "dangerous", "slow"]),
 ];
 
 /// How many keys the elements' GETs may name.

@@ -14,10 +14,15 @@ use crdt::reading;
 use replica::{Answer, CellKind, CellState, Context, Found, Keys, Operation, Read, Request, Start};
 use tokio::time::{Instant, timeout_at};
 
+use crate::acl::Access;
 use crate::command::data::blocking::{AGAIN, AGAIN_IF_SEEN, sees_all};
 use crate::command::data::streams::writes::{xadd, xdel, xtrim};
 use crate::command::limits::check_name;
 use crate::command::requests::{read_kind, request, request_with};
+use crate::command::spec::access::KeyAccess;
+use crate::command::spec::events;
+use crate::command::spec::events::Events;
+use crate::command::spec::flags::Flags;
 use crate::command::spec::{
     Command, IN_TURN, KeyPlaces, ONE_KEY, READ_FAST, READ_IN_TURN, REMOVE, REMOVE_FAST, WRITE_FAST, here, there,
 };
@@ -45,10 +50,13 @@ pub(crate) static COMMANDS: &[Command] = &[
         GROUP,
         "Adds an entry behind the last; on two sides of a partition both.",
         xadd,
-    ),
-    there("XTRIM", -4, REMOVE, ONE_KEY, GROUP, "Removes the oldest entries.", xtrim),
-    there("XDEL", -3, REMOVE_FAST, ONE_KEY, GROUP, "Removes entries.", xdel),
-    here("XLEN", 2, READ_FAST, ONE_KEY, GROUP, "How many entries.", xlen),
+    )
+    .with(Flags::BLIND_WRITE)
+    .notifies(Events::Custom(events::xadd)),
+    there("XTRIM", -4, REMOVE, ONE_KEY, GROUP, "Removes the oldest entries.", xtrim)
+        .notifies(Events::IfPositive("xtrim")),
+    there("XDEL", -3, REMOVE_FAST, ONE_KEY, GROUP, "Removes entries.", xdel).notifies(Events::IfPositive("xdel")),
+    here("XLEN", 2, READ_FAST, ONE_KEY, GROUP, "How many entries.", xlen).access(KeyAccess::All(Access::NONE)),
     here("XRANGE", -4, READ_IN_TURN, ONE_KEY, GROUP, "Entries from one id to another.", xrange),
     here("XREVRANGE", -4, READ_IN_TURN, ONE_KEY, GROUP, "Entries from one id down to another.", xrevrange),
     here(

@@ -7,9 +7,15 @@ use crdt::rules::number;
 use crdt::{Decimal, reading};
 use replica::{Answer, ByteString, Capabilities, CellId, CellKind, Keys, Operation, Read, Write};
 
+use crate::acl::Access;
 use crate::command::data::expiry::{Deadline, deadline_of, put_deadline};
 use crate::command::limits::{check_name, check_value};
 use crate::command::requests::{call, note_all, read_kind, request, shown, tell_missed, write};
+use crate::command::spec::access;
+use crate::command::spec::access::KeyAccess;
+use crate::command::spec::events;
+use crate::command::spec::events::Events;
+use crate::command::spec::flags::Flags;
 use crate::command::spec::{
     ALL_KEYS, Command, ONE_KEY, PAIRS, READ, READ_FAST, REMOVE_FAST, WRITE, WRITE_FAST, here, there,
 };
@@ -25,26 +31,72 @@ const GROUP: &str = "string";
 
 pub(crate) static COMMANDS: &[Command] = &[
     here("GET", 2, READ_FAST, ONE_KEY, GROUP, "The value; of several siblings, the same one from every node.", get),
-    here("SET", -3, WRITE, ONE_KEY, GROUP, "Replaces what the coordinator sees of the key.", set).and_there(set_there),
-    there("SETNX", 3, WRITE_FAST, ONE_KEY, GROUP, "Sets what the coordinator sees no value of.", setnx),
-    there("SETEX", 4, WRITE, ONE_KEY, GROUP, "Sets, with seconds to live.", setex),
-    there("PSETEX", 4, WRITE, ONE_KEY, GROUP, "Sets, with milliseconds to live.", psetex),
-    there("GETSET", 3, WRITE_FAST, ONE_KEY, GROUP, "Sets, and tells what it replaced.", getset),
-    there("GETDEL", 2, REMOVE_FAST, ONE_KEY, GROUP, "Tells the value and removes it.", getdel),
-    there("GETEX", -2, WRITE_FAST, ONE_KEY, GROUP, "Tells the value and changes how long it lives.", getex),
+    here("SET", -3, WRITE, ONE_KEY, GROUP, "Replaces what the coordinator sees of the key.", set)
+        .and_there(set_there)
+        .with(Flags::IDEMPOTENT)
+        .with(Flags::BLIND_WRITE)
+        .access(KeyAccess::ByArguments(access::of_set))
+        .notifies(Events::Custom(events::set)),
+    there("SETNX", 3, WRITE_FAST, ONE_KEY, GROUP, "Sets what the coordinator sees no value of.", setnx)
+        .notifies(Events::IfWritten("set")),
+    there("SETEX", 4, WRITE, ONE_KEY, GROUP, "Sets, with seconds to live.", setex)
+        .with(Flags::IDEMPOTENT)
+        .with(Flags::BLIND_WRITE)
+        .notifies(Events::Custom(events::setex)),
+    there("PSETEX", 4, WRITE, ONE_KEY, GROUP, "Sets, with milliseconds to live.", psetex)
+        .with(Flags::IDEMPOTENT)
+        .with(Flags::BLIND_WRITE)
+        .notifies(Events::Custom(events::setex)),
+    there("GETSET", 3, WRITE_FAST, ONE_KEY, GROUP, "Sets, and tells what it replaced.", getset)
+        .with(Flags::READS_STRING)
+        .with(Flags::NOTIFIES_MISS)
+        .access(KeyAccess::All(Access::BOTH))
+        .notifies(Events::IfWritten("set")),
+    there("GETDEL", 2, REMOVE_FAST, ONE_KEY, GROUP, "Tells the value and removes it.", getdel)
+        .with(Flags::READS_STRING)
+        .with(Flags::NOTIFIES_MISS)
+        .access(KeyAccess::All(Access::BOTH)),
+    there("GETEX", -2, WRITE_FAST, ONE_KEY, GROUP, "Tells the value and changes how long it lives.", getex)
+        .with(Flags::READS_STRING)
+        .with(Flags::NOTIFIES_MISS)
+        .access(KeyAccess::All(Access::BOTH))
+        .notifies(Events::Custom(events::getex)),
     here("MGET", -2, READ_FAST, ALL_KEYS, GROUP, "The values of several keys; not one moment's across slots.", mget),
-    here("MSET", -3, WRITE, PAIRS, GROUP, "Sets several keys; not at one moment across slots.", mset),
-    there("MSETNX", -3, WRITE, PAIRS, GROUP, "Sets several keys of one slot if there is none of them.", msetnx),
-    here("STRLEN", 2, READ_FAST, ONE_KEY, GROUP, "How long the value is.", strlen),
-    there("APPEND", 3, WRITE_FAST, ONE_KEY, GROUP, "Appends to what the coordinator sees.", append),
+    here("MSET", -3, WRITE, PAIRS, GROUP, "Sets several keys; not at one moment across slots.", mset)
+        .with(Flags::IDEMPOTENT)
+        .with(Flags::BLIND_WRITE)
+        .notifies(Events::Custom(events::mset)),
+    there("MSETNX", -3, WRITE, PAIRS, GROUP, "Sets several keys of one slot if there is none of them.", msetnx)
+        .notifies(Events::Custom(events::mset)),
+    here("STRLEN", 2, READ_FAST, ONE_KEY, GROUP, "How long the value is.", strlen).access(KeyAccess::All(Access::NONE)),
+    there("APPEND", 3, WRITE_FAST, ONE_KEY, GROUP, "Appends to what the coordinator sees.", append)
+        .with(Flags::READS_STRING)
+        .notifies(Events::Always("append")),
     here("GETRANGE", 4, READ, ONE_KEY, GROUP, "A part of the value.", getrange),
     here("SUBSTR", 4, READ, ONE_KEY, GROUP, "A part of the value.", getrange),
-    there("SETRANGE", 4, WRITE, ONE_KEY, GROUP, "Overwrites a part of what the coordinator sees.", setrange),
-    here("INCR", 2, WRITE_FAST, ONE_KEY, GROUP, "Adds 1; concurrent increments add up.", incr),
-    here("DECR", 2, WRITE_FAST, ONE_KEY, GROUP, "Subtracts 1; concurrent increments add up.", decr),
-    here("INCRBY", 3, WRITE_FAST, ONE_KEY, GROUP, "Adds a number; concurrent increments add up.", incrby),
-    here("DECRBY", 3, WRITE_FAST, ONE_KEY, GROUP, "Subtracts a number; concurrent increments add up.", decrby),
-    there("INCRBYFLOAT", 3, WRITE_FAST, ONE_KEY, GROUP, "Adds a number; concurrent increments add up.", incrbyfloat),
+    there("SETRANGE", 4, WRITE, ONE_KEY, GROUP, "Overwrites a part of what the coordinator sees.", setrange)
+        .with(Flags::READS_STRING)
+        .notifies(Events::IfWritten("setrange")),
+    here("INCR", 2, WRITE_FAST, ONE_KEY, GROUP, "Adds 1; concurrent increments add up.", incr)
+        .with(Flags::BLIND_WRITE)
+        .access(KeyAccess::All(Access::BOTH))
+        .notifies(Events::Always("incrby")),
+    here("DECR", 2, WRITE_FAST, ONE_KEY, GROUP, "Subtracts 1; concurrent increments add up.", decr)
+        .with(Flags::BLIND_WRITE)
+        .access(KeyAccess::All(Access::BOTH))
+        .notifies(Events::Always("incrby")),
+    here("INCRBY", 3, WRITE_FAST, ONE_KEY, GROUP, "Adds a number; concurrent increments add up.", incrby)
+        .with(Flags::BLIND_WRITE)
+        .access(KeyAccess::All(Access::BOTH))
+        .notifies(Events::Always("incrby")),
+    here("DECRBY", 3, WRITE_FAST, ONE_KEY, GROUP, "Subtracts a number; concurrent increments add up.", decrby)
+        .with(Flags::BLIND_WRITE)
+        .access(KeyAccess::All(Access::BOTH))
+        .notifies(Events::Always("incrby")),
+    there("INCRBYFLOAT", 3, WRITE_FAST, ONE_KEY, GROUP, "Adds a number; concurrent increments add up.", incrbyfloat)
+        .with(Flags::BLIND_WRITE)
+        .access(KeyAccess::All(Access::BOTH))
+        .notifies(Events::Always("incrbyfloat")),
     here("LCS", -3, READ, crate::command::spec::TWO_KEYS, GROUP, "The longest common subsequence of two values.", lcs),
 ];
 

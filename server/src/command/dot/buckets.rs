@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use replica::{QuorumKind, Undecided};
 
+use crate::command::spec::subcommands;
 use crate::command::spec::{Command, NO_KEYS, here};
 use crate::keyspace::buckets::{Bucket, MAX_BUCKETS, encode, name_of};
 use crate::keyspace::quorums::Quorums;
@@ -22,7 +23,7 @@ pub(crate) static COMMANDS: &[Command] = &[here(
     "dot",
     "SET prefix [R n] [W n] [PR n] [PW n] [DW n] [STRICT|SLOPPY] [MONOTONIC] [TIMEOUT ms]; GET key; LIST; DEL prefix: what requests of such keys ask for.",
     run,
-)];
+).subcommands(subcommands::DOT_BUCKET)];
 
 const USAGE: &str = "ERR DOT.BUCKET SET prefix [R n] [W n] [PR n] [PW n] [DW n] [STRICT|SLOPPY] [MONOTONIC] [TIMEOUT ms] | \
                      GET key | LIST | DEL prefix";

@@ -8,12 +8,16 @@ use crdt::rules::Ttls;
 use replica::{Answer, ByteString, CellId, CellKind, CellState, Found, Keys, Observed, Operation, Read, Write};
 use tokio::time::{Instant, timeout_at};
 
+use crate::acl::Access;
 use crate::command::data::blocking::AGAIN;
 use crate::command::data::expiry::Deadline;
 use crate::command::data::keys::{Listed, Walk};
 use crate::command::dot::{explain, modes};
 use crate::command::limits::{CELLS_TIMES_KEY_BYTES, check_member, check_name, check_value};
 use crate::command::requests::{call, read, request};
+use crate::command::spec::access::KeyAccess;
+use crate::command::spec::events;
+use crate::command::spec::events::Events;
 use crate::command::spec::{Command, IN_TURN, NO_KEYS, ONE_KEY, WRITE, here, there};
 use crate::keyspace::merge_report::{dot_name, type_name};
 use crate::node::Node;
@@ -51,7 +55,7 @@ pub(crate) static COMMANDS: &[Command] = &[
         "key context value [ALSO n value ..] [FIELD f] [EX s | PX ms | EXAT s | PXAT ms | KEEPTTL] [IFCURRENT] [XX]: replaces exactly what the context has seen.",
         set,
     )
-    .and_there(set_there),
+    .and_there(set_there).notifies(Events::Custom(events::dot_set)),
     here(
         "DOT.DEL",
         -3,
@@ -60,7 +64,7 @@ pub(crate) static COMMANDS: &[Command] = &[
         "dot",
         "key context [FIELD f | MEMBER m]: removes exactly what the context has seen.",
         del,
-    ),
+    ).notifies(Events::Custom(events::dot_del)),
     there(
         "DOT.RESOLVE",
         -3,
@@ -69,7 +73,7 @@ pub(crate) static COMMANDS: &[Command] = &[
         "dot",
         "key PICK n | LWW | MIN | MAX | BITOR | VALUE v [FIELD f], or key TYPE t: decides between the siblings, or the types, there are.",
         resolve,
-    ),
+    ).access(KeyAccess::All(Access::BOTH)).notifies(Events::Custom(events::dot_resolve)),
     here(
         "DOT.POLL",
         -4,
@@ -87,9 +91,9 @@ pub(crate) static COMMANDS: &[Command] = &[
         "dot",
         "cursor [MATCH p] [COUNT n]: keys with siblings or several types.",
         conflicts,
-    ),
-    here("DOT.TYPES", 2, &["readonly", "fast"], ONE_KEY, "dot", "key: every type that it was written as, the one that commands see first.", types),
-    here("DOT.EXPLAIN", 2, &["readonly"], ONE_KEY, "dot", "key: its owners, and where each stands.", explain::run),
+    ).categories(&["dot", "keyspace", "read", "dangerous", "slow"]),
+    here("DOT.TYPES", 2, &["readonly", "fast"], ONE_KEY, "dot", "key: every type that it was written as, the one that commands see first.", types).access(KeyAccess::All(Access::NONE)),
+    here("DOT.EXPLAIN", 2, &["readonly"], ONE_KEY, "dot", "key: its owners, and where each stands.", explain::run).access(KeyAccess::All(Access::NONE)),
     here(
         "DOT.MODE",
         -1,

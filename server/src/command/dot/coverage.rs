@@ -7,6 +7,7 @@ use replica::{Answer, ByteString, Sweep};
 use tokio::time::timeout;
 
 use crate::command::map_reduce::{Job, What};
+use crate::command::spec::flags::Flags;
 use crate::command::spec::{Command, NO_KEYS, here};
 use crate::node::Node;
 use crate::request::arguments::Arguments;
@@ -18,7 +19,8 @@ use crate::resp::{Reply, parse_integer};
 const GROUP: &str = "generic";
 
 pub(crate) static COMMANDS: &[Command] = &[
-    here("DOT.COUNT", -1, &["readonly"], NO_KEYS, GROUP, "Counts keys, all or those like a pattern, by type.", count),
+    here("DOT.COUNT", -1, &["readonly"], NO_KEYS, GROUP, "Counts keys, all or those like a pattern, by type.", count)
+        .categories(&["dot", "keyspace", "read", "dangerous", "slow"]),
     here(
         "DOT.MAPREDUCE",
         -3,
@@ -27,7 +29,9 @@ pub(crate) static COMMANDS: &[Command] = &[
         GROUP,
         "Has a script map every key where it is, and another make one value of two.",
         map_reduce,
-    ),
+    )
+    .with(Flags::READS_EVERY_KEY)
+    .categories(&["dot", "keyspace", "read", "scripting", "dangerous", "slow"]),
 ];
 
 /// `[MATCH pattern]` from a place on.

@@ -47,7 +47,8 @@ pub(crate) static COMMANDS: &[Command] = &[
         "dot",
         "cursor [MATCH p] [COUNT n]: as SCAN, with the streams that have groups but no entries.",
         keys,
-    ),
+    )
+    .categories(&["dot", "keyspace", "read", "dangerous", "slow"]),
     looks(
         "DOT.EXPORT",
         -2,
@@ -65,7 +66,8 @@ pub(crate) static COMMANDS: &[Command] = &[
         "dot",
         "key type name [value ..]: writes one cell as DOT.EXPORT gave it, whatever type the key shows.",
         import,
-    ),
+    )
+    .categories(&["dot", "keyspace", "write", "dangerous", "slow"]),
 ];
 
 /// The kind of cell that `DOT.EXPORT` calls by this name.

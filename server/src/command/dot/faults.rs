@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use crate::command::dot::layout::unknown_node;
+use crate::command::spec::subcommands;
 use crate::command::spec::{Command, NO_KEYS, here};
 use crate::node::{Node, faults};
 use crate::peer::fault::Faults;
@@ -19,7 +20,8 @@ pub(crate) static COMMANDS: &[Command] = &[here(
     "dot",
     "CUT node .. | HEAL | DELAY ms | DROP percent | LIST: demo and tests only.",
     fault,
-)];
+)
+.subcommands(subcommands::DOT_FAULT)];
 
 fn fault(arguments: &Arguments<'_>, _: &mut Session, node: &Arc<Node>) -> Step {
     if !node.options.faults {

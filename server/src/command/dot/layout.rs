@@ -9,6 +9,7 @@ use replica::{
 };
 
 use crate::command::requests::request;
+use crate::command::spec::subcommands;
 use crate::command::spec::{Command, IN_TURN, NO_KEYS, here};
 use crate::config::check_label;
 use crate::keyspace::merge_report::dot_name;
@@ -26,7 +27,8 @@ pub(crate) static COMMANDS: &[Command] = &[here(
     "dot",
     "SHOW; STAGE node [ZONE z] [CAPACITY n] | STAGE node LEAVE | REMOVE | STAGE REPLICAS n; PLAN; COMMIT plan; REVERT.",
     run,
-)];
+)
+.subcommands(subcommands::DOT_LAYOUT)];
 
 const USAGE: &str = "ERR DOT.LAYOUT SHOW | STAGE node [ZONE z] [CAPACITY n] | STAGE node LEAVE | STAGE node REMOVE | \
                      STAGE REPLICAS n | PLAN | COMMIT plan | REVERT";

@@ -10,6 +10,7 @@ use crdt::reading;
 use replica::{Answer, CellId, Context, Observed, Operation, Read};
 
 use crate::command::requests::request;
+use crate::command::spec::flags::Flags;
 use crate::command::spec::registry::find;
 use crate::command::spec::{Command, ONE_KEY};
 use crate::node::Node;
@@ -47,13 +48,11 @@ pub(crate) fn strings_read(command: &Command, arguments: &Arguments<'_>, session
     }
     let read_by = |command: &Command, arguments: &Arguments<'_>| {
         let is_told = match command.name {
-            "GETDEL" | "GETEX" | "GETSET" => true,
-            // They write by what one of the siblings is.
-            "APPEND" | "BITFIELD" | "SETBIT" | "SETRANGE" => true,
+            _ if command.has(Flags::READS_STRING) => true,
             "SET" => (3..arguments.len()).any(|at| arguments.is(at, "GET")),
             // Whatever it does with them.
             _ if command.group == "scripting" => true,
-            _ => command.has("readonly") && ["string", "bitmap"].contains(&command.group),
+            _ => command.has(Flags::READ_ONLY) && ["string", "bitmap"].contains(&command.group),
         };
         // What is wrong with its arguments the command says itself.
         let keys = if is_told { command.keys.of(arguments).unwrap_or_default() } else { Vec::new() };
@@ -102,7 +101,7 @@ pub(crate) fn around(
             let look = look(&key);
             // A context must have nothing in it that its reader was not shown: who writes by it would replace that. So
             // it is that of before a read, and of a write its own events.
-            if command.has("readonly") || (command.name == "GETEX" && arguments.len() == 2) {
+            if command.has(Flags::READ_ONLY) || (command.name == "GETEX" && arguments.len() == 2) {
                 return Step::ask_one(look, move |answer, node| {
                     let facts = seen(&answer, &key, node);
                     step.then(move |reply, _| beside(reply, mode, key, facts))

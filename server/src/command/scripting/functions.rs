@@ -4,8 +4,11 @@ use std::sync::Arc;
 
 use replica::{ByteString, Keys};
 
+use crate::acl::Access;
 use crate::command::scripting::interpreter::{functions_of, header, is_plain_name};
 use crate::command::scripting::{GROUP, KEYS, call_script};
+use crate::command::spec::access::KeyAccess;
+use crate::command::spec::subcommands;
 use crate::command::spec::{Command, NO_KEYS, here};
 use crate::glob;
 use crate::keyspace::functions::{Function, Library, name_of};
@@ -20,8 +23,13 @@ const FCALL: &[&str] = &["write", "denyoom", "noscript"];
 
 pub(in crate::command) static COMMANDS: &[Command] = &[
     here("FCALL", -3, FCALL, KEYS, GROUP, "Calls a function of a library where its keys are.", fcall)
-        .and_there(unknown),
-    here("FCALL_RO", -3, FCALL, KEYS, GROUP, "As FCALL; the function may write nothing.", fcall).and_there(unknown),
+        .and_there(unknown)
+        .access(KeyAccess::All(Access::BOTH))
+        .categories(&["scripting", "slow"]),
+    here("FCALL_RO", -3, FCALL, KEYS, GROUP, "As FCALL; the function may write nothing.", fcall)
+        .and_there(unknown)
+        .access(KeyAccess::All(Access::READ))
+        .categories(&["scripting", "slow"]),
     here(
         "FUNCTION",
         -2,
@@ -30,7 +38,8 @@ pub(in crate::command) static COMMANDS: &[Command] = &[
         GROUP,
         "LOAD [REPLACE] code, DELETE, FLUSH, LIST [LIBRARYNAME pattern] [WITHCODE], STATS: libraries of functions.",
         function,
-    ),
+    )
+    .subcommands(subcommands::FUNCTION),
 ];
 
 fn not_found() -> Reply {

@@ -17,6 +17,7 @@ use crate::command::scripting::libraries;
 use crate::command::scripting::limits::{self, MEMORY_BYTES, Stop};
 use crate::command::scripting::patterns::{self, Capture, Stopped};
 use crate::command::scripting::values::{Budget, from_lua, to_lua};
+use crate::command::spec::flags::Flags;
 use crate::command::spec::registry::{find, reentry};
 use crate::command::spec::{NO_KEYS, REDIS_VERSION, REDIS_VERSION_NUMBER};
 use crate::keyspace::functions::Function;
@@ -261,7 +262,7 @@ fn run(
         if !command.takes(arguments.len()) {
             return Ok(Reply::error("ERR Wrong number of args calling Redis command from script"));
         }
-        if command.has("noscript") {
+        if command.has(Flags::NO_SCRIPT) {
             return Ok(Reply::error("ERR This Redis command is not allowed from script"));
         }
         if *reach == Reach::Keys && command.keys == NO_KEYS {

@@ -2,6 +2,7 @@
 //! each ([`Access`]), as Redis' key specifications have it.
 
 use crate::acl::Access;
+use crate::command::spec::flags::Flags;
 use crate::command::spec::subcommands::Subcommand;
 use crate::command::spec::{Command, NO_KEYS};
 use crate::request::arguments::Arguments;
@@ -25,35 +26,42 @@ pub(crate) fn keys<'a>(
     let (first, others) = accesses(command, arguments);
     let named = places.of(arguments).unwrap_or_default().into_iter();
     let mut keys: Vec<_> = named.enumerate().map(|(at, key)| (key, if at == 0 { first } else { others })).collect();
-    keys.extend(stored(command, arguments).map(|key| (key, Access::WRITE)));
+    keys.extend((command.destination)(arguments).map(|key| (key, Access::WRITE)));
     keys
 }
 
-/// What is done with the first key, and with the others.
+/// What a command does with its first key, and with the others.
+#[derive(Clone, Copy)]
+pub(crate) enum KeyAccess {
+    /// Writes all of them if it is a write command, and otherwise reads them.
+    ByFlags,
+    /// The same for all keys.
+    All(Access),
+    /// For the first key, and for the others.
+    FirstAndRest(Access, Access),
+    /// The same for all keys, depending on the arguments.
+    ByArguments(fn(&Arguments<'_>) -> Access),
+}
+
 fn accesses(command: &Command, arguments: &Arguments<'_>) -> (Access, Access) {
-    let all = |access| (access, access);
-    match command.name {
-        "EXISTS" | "TOUCH" | "TYPE" | "HEXISTS" | "HLEN" | "HSTRLEN" | "LLEN" | "SCARD" | "SISMEMBER" | "STRLEN"
-        | "XLEN" | "ZCARD" | "WATCH" | "OBJECT" | "MEMORY" | "DOT.EXPLAIN" | "DOT.TYPES" => all(Access::NONE),
-        "COPY" => (Access::READ, Access::WRITE),
-        "RENAME" | "RENAMENX" | "SMOVE" | "LMOVE" | "BLMOVE" | "RPOPLPUSH" | "BRPOPLPUSH" => {
-            (Access::BOTH, Access::WRITE)
-        }
-        "PFMERGE" => (Access::BOTH, Access::READ),
-        "SDIFFSTORE" | "SINTERSTORE" | "SUNIONSTORE" | "ZDIFFSTORE" | "ZINTERSTORE" | "ZUNIONSTORE" | "ZRANGESTORE"
-        | "BITOP" | "GEOSEARCHSTORE" => (Access::WRITE, Access::READ),
-        "SORT" | "SORT_RO" | "EVAL_RO" | "EVALSHA_RO" | "FCALL_RO" | "GEORADIUS" | "GEORADIUSBYMEMBER" => {
-            all(Access::READ)
-        }
-        "SET" if (3..arguments.len()).any(|at| arguments.is(at, "GET")) => all(Access::BOTH),
-        "BITFIELD" if only_gets(arguments) => all(Access::READ),
-        "BITFIELD" | "DECR" | "DECRBY" | "INCR" | "INCRBY" | "INCRBYFLOAT" | "HINCRBY" | "HINCRBYFLOAT" | "ZINCRBY"
-        | "GETDEL" | "GETEX" | "GETSET" | "SETBIT" | "LPOP" | "RPOP" | "LMPOP" | "BLPOP" | "BRPOP" | "BLMPOP"
-        | "SPOP" | "ZPOPMIN" | "ZPOPMAX" | "ZMPOP" | "BZPOPMIN" | "BZPOPMAX" | "BZMPOP" | "EVAL" | "EVALSHA"
-        | "FCALL" | "DOT.RESOLVE" | "XREADGROUP" | "XCLAIM" | "XAUTOCLAIM" => all(Access::BOTH),
-        _ if command.has("write") => all(Access::WRITE),
-        _ => all(Access::READ),
-    }
+    let all = match command.access {
+        KeyAccess::FirstAndRest(first, rest) => return (first, rest),
+        KeyAccess::All(access) => access,
+        KeyAccess::ByArguments(access) => access(arguments),
+        KeyAccess::ByFlags if command.has(Flags::WRITE) => Access::WRITE,
+        KeyAccess::ByFlags => Access::READ,
+    };
+    (all, all)
+}
+
+/// `SET` reads its key only with the option `GET`.
+pub(crate) fn of_set(arguments: &Arguments<'_>) -> Access {
+    if (3..arguments.len()).any(|at| arguments.is(at, "GET")) { Access::BOTH } else { Access::WRITE }
+}
+
+/// `BITFIELD` writes its key unless it only has `GET`s.
+pub(crate) fn of_bitfield(arguments: &Arguments<'_>) -> Access {
+    if only_gets(arguments) { Access::READ } else { Access::BOTH }
 }
 
 /// BITFIELD key [GET encoding offset | OVERFLOW how ..]
@@ -70,32 +78,31 @@ fn only_gets(arguments: &Arguments<'_>) -> bool {
     true
 }
 
-/// Where SORT puts what it has sorted, and GEORADIUS what it has found.
-pub(crate) fn stored<'a>(command: &Command, arguments: &Arguments<'a>) -> Option<&'a [u8]> {
-    let (mut at, mut stored) = match command.name {
-        "SORT" => (2, None),
-        "GEORADIUS" => (6, None),
-        "GEORADIUSBYMEMBER" => (5, None),
-        _ => return None,
-    };
+/// The key after the last `STORE` of a `SORT`.
+pub(crate) fn stored_by_sort<'a>(arguments: &Arguments<'a>) -> Option<&'a [u8]> {
+    stored(arguments, 2, &["STORE"], &[("LIMIT", 3), ("BY", 2), ("GET", 2)])
+}
+
+/// The key after the last `STORE` or `STOREDIST` of a radius search whose options start at `FROM`.
+pub(crate) fn stored_by_radius<'a, const FROM: usize>(arguments: &Arguments<'a>) -> Option<&'a [u8]> {
+    stored(arguments, FROM, &["STORE", "STOREDIST"], &[("COUNT", 2)])
+}
+
+/// The argument after the last of these `keywords`. `options` are the others that take arguments, with their lengths.
+fn stored<'a>(
+    arguments: &Arguments<'a>,
+    mut at: usize,
+    keywords: &[&str],
+    options: &[(&str, usize)],
+) -> Option<&'a [u8]> {
+    let mut stored = None;
     while at < arguments.len() {
-        at += match arguments.word(at).as_str() {
-            "LIMIT" if command.name == "SORT" => 3,
-            "BY" | "GET" if command.name == "SORT" => 2,
-            "COUNT" if command.name != "SORT" => 2,
-            "STOREDIST" if command.name == "SORT" => 1,
-            "STORE" | "STOREDIST" => {
-                // The last one counts.
-                stored = (at + 1 < arguments.len()).then(|| arguments.get(at + 1));
-                2
-            }
-            _ => 1,
+        at += if keywords.iter().any(|word| arguments.is(at, word)) {
+            stored = (at + 1 < arguments.len()).then(|| arguments.get(at + 1));
+            2
+        } else {
+            options.iter().find(|(word, _)| arguments.is(at, word)).map_or(1, |(_, len)| *len)
         };
     }
     stored
-}
-
-/// What it may do with any key at all.
-pub(crate) fn every_key(command: &Command) -> Option<Access> {
-    (command.name == "DOT.MAPREDUCE").then_some(Access::READ)
 }

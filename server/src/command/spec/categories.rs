@@ -2,49 +2,14 @@
 
 use crate::command::spec::Command;
 use crate::command::spec::registry::find;
-use crate::command::spec::subcommands::{Subcommand, subcommands};
-
-/// Of these Redis says something else than follows from their flags here.
-const OTHERS: &[(&str, &[&str])] = &[
-    ("ASKING", &["connection", "fast"]),
-    ("BZPOPMAX", &["write", "sortedset", "blocking", "fast"]),
-    ("BZPOPMIN", &["write", "sortedset", "blocking", "fast"]),
-    ("COMMAND", &["connection", "slow"]),
-    ("DBSIZE", &["keyspace", "read", "fast"]),
-    ("EVAL", &["scripting", "slow"]),
-    ("EVALSHA", &["scripting", "slow"]),
-    ("EVAL_RO", &["scripting", "slow"]),
-    ("EVALSHA_RO", &["scripting", "slow"]),
-    ("FCALL", &["scripting", "slow"]),
-    ("FCALL_RO", &["scripting", "slow"]),
-    ("EXEC", &["transaction", "slow"]),
-    ("FLUSHALL", &["keyspace", "write", "dangerous", "slow"]),
-    ("FLUSHDB", &["keyspace", "write", "dangerous", "slow"]),
-    ("INFO", &["dangerous", "slow"]),
-    ("KEYS", &["keyspace", "read", "dangerous", "slow"]),
-    ("LASTSAVE", &["admin", "dangerous", "fast"]),
-    ("READONLY", &["connection", "fast"]),
-    ("READWRITE", &["connection", "fast"]),
-    ("RENAMENX", &["keyspace", "write", "fast"]),
-    ("RESTORE", &["keyspace", "write", "dangerous", "slow"]),
-    ("ROLE", &["admin", "dangerous", "fast"]),
-    ("SORT", &["write", "set", "sortedset", "list", "dangerous", "slow"]),
-    ("SORT_RO", &["read", "set", "sortedset", "list", "dangerous", "slow"]),
-    ("WAIT", &["connection", "slow"]),
-    ("WAITAOF", &["connection", "slow"]),
-    ("DOT.CONFLICTS", &["dot", "keyspace", "read", "dangerous", "slow"]),
-    ("DOT.KEYS", &["dot", "keyspace", "read", "dangerous", "slow"]),
-    ("DOT.IMPORT", &["dot", "keyspace", "write", "dangerous", "slow"]),
-    ("DOT.COUNT", &["dot", "keyspace", "read", "dangerous", "slow"]),
-    ("DOT.MAPREDUCE", &["dot", "keyspace", "read", "scripting", "dangerous", "slow"]),
-];
+use crate::command::spec::subcommands::Subcommand;
 
 /// Those of a command. One that has subcommands has hardly any itself: theirs count.
 pub(crate) fn categories(command: &Command) -> Vec<&'static str> {
-    if let Some((_, said)) = OTHERS.iter().find(|(name, _)| *name == command.name) {
-        return said.to_vec();
+    if let Some(listed) = command.categories {
+        return listed.to_vec();
     }
-    if !subcommands(command).is_empty() {
+    if !command.subcommands.is_empty() {
         return vec!["slow"];
     }
     following(of_group(command.group), command.flags)
@@ -102,6 +67,6 @@ pub(crate) fn shown(command: &Command, sub: Option<&Subcommand>) -> Vec<String> 
 pub(crate) fn find_either(name: &[u8]) -> Option<(&'static Command, Option<&'static Subcommand>)> {
     let Some(at) = name.iter().position(|byte| *byte == b'|') else { return Some((find(name)?, None)) };
     let command = find(&name[..at])?;
-    let sub = subcommands(command).iter().find(|sub| sub.name.as_bytes().eq_ignore_ascii_case(&name[at + 1..]))?;
+    let sub = command.subcommands.iter().find(|sub| sub.name.as_bytes().eq_ignore_ascii_case(&name[at + 1..]))?;
     Some((command, Some(sub)))
 }

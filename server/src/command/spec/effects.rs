@@ -2,78 +2,17 @@
 
 use replica::{ByteString, Write};
 
+use crate::command::spec::flags::Flags;
+use crate::command::spec::registry::find;
 use crate::request::call::Call;
-
-/// Is it a write that adds only, whatever is there?
-pub(crate) fn only_adds(write: &Write) -> bool {
-    match write {
-        Write::Call(call) => postcard::from_bytes(&call.0).is_ok_and(|call: Call| call.only_adds()),
-        _ => true,
-    }
-}
-
-/// The same of all commands of a transaction: what gives a key an end stands behind one that has written it, and entries
-/// of streams are numbered by the node.
-pub(crate) fn all_add(commands: &[Vec<ByteString>]) -> bool {
-    let is_written = |before: &[Vec<ByteString>], key| before.iter().any(|words| words.get(1) == key);
-    commands.iter().enumerate().all(|(at, words)| {
-        let is_numbered = !is_plain(words, &["XADD"]) || words.iter().any(|word| word.0 == b"*");
-        (is_plain(words, &ADDING) && is_numbered)
-            || (is_plain(words, &REPEATABLE_ALONE) && is_written(&commands[..at], words.get(1)))
-    })
-}
-
-/// Commands that leave the same if they are carried out twice,
-const REPEATABLE: [&str; 15] = [
-    "SET", "SETEX", "PSETEX", "MSET", "PERSIST", "DEL", "UNLINK", "HSET", "HMSET", "HDEL", "SADD", "SREM", "ZADD",
-    "ZREM", "PFADD",
-];
-
-/// and those that do by themselves: in a transaction, the key may only come to be behind them.
-const REPEATABLE_ALONE: [&str; 4] = ["EXPIRE", "PEXPIRE", "EXPIREAT", "PEXPIREAT"];
-
-/// Commands that add to what is there, or replace it, and are right whatever that is.
-const ADDING: [&str; 20] = [
-    "SET",
-    "SETEX",
-    "PSETEX",
-    "MSET",
-    "INCR",
-    "DECR",
-    "INCRBY",
-    "DECRBY",
-    "HSET",
-    "HMSET",
-    "HINCRBY",
-    "SADD",
-    "ZADD",
-    "ZINCRBY",
-    "LPUSH",
-    "RPUSH",
-    "XADD",
-    "PFADD",
-    "INCRBYFLOAT",
-    "HINCRBYFLOAT",
-];
-
-/// With these they depend on what is there, or tell it.
-const CONDITIONS: [&str; 8] = ["NX", "XX", "GT", "LT", "CH", "GET", "INCR", "NOMKSTREAM"];
-
-/// Is it one of these commands, without a condition?
-fn is_plain(words: &[ByteString], commands: &[&str]) -> bool {
-    let is_among =
-        |known: &[&str], word: &ByteString| known.iter().any(|it| word.0.eq_ignore_ascii_case(it.as_bytes()));
-    let is_one = words.first().is_some_and(|name| is_among(commands, name));
-    is_one && !words.iter().skip(2).any(|word| is_among(&CONDITIONS, word))
-}
 
 impl Call {
     /// Does it leave the same if it is carried out twice?
     pub(crate) fn may_be_repeated(&self) -> bool {
         match self {
-            Call::Command(words) => is_plain(words, &REPEATABLE) || is_plain(words, &REPEATABLE_ALONE),
+            Call::Command(words) => is_plain(words, Flags::IDEMPOTENT) || is_plain(words, Flags::SETS_TTL),
             Call::Transaction { watched, commands } => {
-                watched.is_empty() && commands.iter().all(|words| is_plain(words, &REPEATABLE))
+                watched.is_empty() && commands.iter().all(|words| is_plain(words, Flags::IDEMPOTENT))
             }
             _ => false,
         }
@@ -88,6 +27,36 @@ impl Call {
             _ => false,
         }
     }
+}
+
+/// Is it a write that adds only, whatever is there?
+pub(crate) fn only_adds(write: &Write) -> bool {
+    match write {
+        Write::Call(call) => postcard::from_bytes(&call.0).is_ok_and(|call: Call| call.only_adds()),
+        _ => true,
+    }
+}
+
+/// The same of all commands of a transaction: what gives a key an end stands behind one that has written it, and entries
+/// of streams are numbered by the node.
+pub(crate) fn all_add(commands: &[Vec<ByteString>]) -> bool {
+    let is_written = |before: &[Vec<ByteString>], key| before.iter().any(|words| words.get(1) == key);
+    commands.iter().enumerate().all(|(at, words)| {
+        let is_numbered = !words.first().is_some_and(|name| name.0.eq_ignore_ascii_case(b"XADD"))
+            || words.iter().any(|word| word.0 == b"*");
+        (is_plain(words, Flags::BLIND_WRITE) && is_numbered)
+            || (is_plain(words, Flags::SETS_TTL) && is_written(&commands[..at], words.get(1)))
+    })
+}
+
+/// With these they depend on what is there, or tell it.
+const CONDITIONS: [&str; 8] = ["NX", "XX", "GT", "LT", "CH", "GET", "INCR", "NOMKSTREAM"];
+
+/// Whether the command has this flag, and none of the options that make it conditional.
+fn is_plain(words: &[ByteString], flag: Flags) -> bool {
+    let is_condition = |word: &ByteString| CONDITIONS.iter().any(|it| word.0.eq_ignore_ascii_case(it.as_bytes()));
+    words.first().and_then(|name| find(&name.0)).is_some_and(|command| command.has(flag))
+        && !words.iter().skip(2).any(is_condition)
 }
 
 #[cfg(test)]

@@ -26,11 +26,11 @@ const PLAIN: &[&str] = &[];
 const READ: &[&str] = &["readonly"];
 const WRITE: &[&str] = &["write", "denyoom"];
 const ADMIN: &[&str] = &["admin", "noscript"];
-const PUBSUB: &[&str] = &["pubsub"];
+const OF_PUBSUB: &[&str] = &["pubsub"];
 const NOSCRIPT: &[&str] = &["noscript"];
 const HELP: Subcommand = sub("HELP", 2, PLAIN, NO_KEYS);
 
-static ACL: &[Subcommand] = &[
+pub(crate) const ACL: &[Subcommand] = &[
     sub("CAT", -2, NOSCRIPT, NO_KEYS),
     sub("DELUSER", -3, ADMIN, NO_KEYS),
     sub("DRYRUN", -4, ADMIN, NO_KEYS),
@@ -45,7 +45,7 @@ static ACL: &[Subcommand] = &[
     sub("WHOAMI", 2, NOSCRIPT, NO_KEYS),
     HELP,
 ];
-static CLIENT: &[Subcommand] = &[
+pub(crate) const CLIENT: &[Subcommand] = &[
     sub("CACHING", 3, NOSCRIPT, NO_KEYS),
     sub("GETNAME", 2, NOSCRIPT, NO_KEYS),
     sub("GETREDIR", 2, NOSCRIPT, NO_KEYS),
@@ -65,7 +65,7 @@ static CLIENT: &[Subcommand] = &[
     sub("UNPAUSE", 2, ADMIN, NO_KEYS),
     HELP,
 ];
-static CLUSTER: &[Subcommand] = &[
+pub(crate) const CLUSTER: &[Subcommand] = &[
     sub("COUNT-FAILURE-REPORTS", 3, ADMIN, NO_KEYS),
     sub("COUNTKEYSINSLOT", 3, PLAIN, NO_KEYS),
     sub("GETKEYSINSLOT", 4, PLAIN, NO_KEYS),
@@ -79,7 +79,7 @@ static CLUSTER: &[Subcommand] = &[
     sub("SLOTS", 2, PLAIN, NO_KEYS),
     HELP,
 ];
-static COMMAND: &[Subcommand] = &[
+pub(crate) const COMMAND: &[Subcommand] = &[
     sub("COUNT", 2, PLAIN, NO_KEYS),
     sub("DOCS", -2, PLAIN, NO_KEYS),
     sub("GETKEYS", -4, PLAIN, NO_KEYS),
@@ -87,14 +87,14 @@ static COMMAND: &[Subcommand] = &[
     sub("LIST", -2, PLAIN, NO_KEYS),
     HELP,
 ];
-static CONFIG: &[Subcommand] = &[
+pub(crate) const CONFIG: &[Subcommand] = &[
     sub("GET", -3, ADMIN, NO_KEYS),
     sub("RESETSTAT", 2, ADMIN, NO_KEYS),
     sub("REWRITE", 2, ADMIN, NO_KEYS),
     sub("SET", -4, ADMIN, NO_KEYS),
     HELP,
 ];
-static FUNCTION: &[Subcommand] = &[
+pub(crate) const FUNCTION: &[Subcommand] = &[
     sub("DELETE", 3, &["write", "noscript"], NO_KEYS),
     sub("DUMP", 2, NOSCRIPT, NO_KEYS),
     sub("FLUSH", -2, &["write", "noscript"], NO_KEYS),
@@ -105,7 +105,7 @@ static FUNCTION: &[Subcommand] = &[
     sub("STATS", 2, NOSCRIPT, NO_KEYS),
     HELP,
 ];
-static LATENCY: &[Subcommand] = &[
+pub(crate) const LATENCY: &[Subcommand] = &[
     sub("DOCTOR", 2, ADMIN, NO_KEYS),
     sub("HISTOGRAM", -2, ADMIN, NO_KEYS),
     sub("HISTORY", 3, ADMIN, NO_KEYS),
@@ -113,39 +113,39 @@ static LATENCY: &[Subcommand] = &[
     sub("RESET", -2, ADMIN, NO_KEYS),
     HELP,
 ];
-static MEMORY: &[Subcommand] = &[
+pub(crate) const MEMORY: &[Subcommand] = &[
     sub("DOCTOR", 2, PLAIN, NO_KEYS),
     sub("PURGE", 2, PLAIN, NO_KEYS),
     sub("STATS", 2, PLAIN, NO_KEYS),
     sub("USAGE", -3, READ, SECOND),
     HELP,
 ];
-static MODULE: &[Subcommand] = &[sub("LIST", 2, ADMIN, NO_KEYS), HELP];
-static OBJECT: &[Subcommand] = &[
+pub(crate) const MODULE: &[Subcommand] = &[sub("LIST", 2, ADMIN, NO_KEYS), HELP];
+pub(crate) const OBJECT: &[Subcommand] = &[
     sub("ENCODING", 3, READ, SECOND),
     sub("FREQ", 3, READ, SECOND),
     sub("IDLETIME", 3, READ, SECOND),
     sub("REFCOUNT", 3, READ, SECOND),
     HELP,
 ];
-static PUBSUB_SUBS: &[Subcommand] = &[
-    sub("CHANNELS", -2, PUBSUB, NO_KEYS),
-    sub("NUMPAT", 2, PUBSUB, NO_KEYS),
-    sub("NUMSUB", -2, PUBSUB, NO_KEYS),
-    sub("SHARDCHANNELS", -2, PUBSUB, NO_KEYS),
-    sub("SHARDNUMSUB", -2, PUBSUB, NO_KEYS),
+pub(crate) const PUBSUB: &[Subcommand] = &[
+    sub("CHANNELS", -2, OF_PUBSUB, NO_KEYS),
+    sub("NUMPAT", 2, OF_PUBSUB, NO_KEYS),
+    sub("NUMSUB", -2, OF_PUBSUB, NO_KEYS),
+    sub("SHARDCHANNELS", -2, OF_PUBSUB, NO_KEYS),
+    sub("SHARDNUMSUB", -2, OF_PUBSUB, NO_KEYS),
     HELP,
 ];
-static SCRIPT: &[Subcommand] = &[
+pub(crate) const SCRIPT: &[Subcommand] = &[
     sub("EXISTS", -3, NOSCRIPT, NO_KEYS),
     sub("FLUSH", -2, NOSCRIPT, NO_KEYS),
     sub("KILL", 2, NOSCRIPT, NO_KEYS),
     sub("LOAD", 3, NOSCRIPT, NO_KEYS),
     HELP,
 ];
-static SLOWLOG: &[Subcommand] =
+pub(crate) const SLOWLOG: &[Subcommand] =
     &[sub("GET", -2, ADMIN, NO_KEYS), sub("LEN", 2, ADMIN, NO_KEYS), sub("RESET", 2, ADMIN, NO_KEYS), HELP];
-static XGROUP: &[Subcommand] = &[
+pub(crate) const XGROUP: &[Subcommand] = &[
     sub("CREATE", -5, WRITE, SECOND),
     sub("CREATECONSUMER", 5, WRITE, SECOND),
     sub("DELCONSUMER", 5, &["write"], SECOND),
@@ -153,9 +153,9 @@ static XGROUP: &[Subcommand] = &[
     sub("SETID", -5, &["write"], SECOND),
     HELP,
 ];
-static XINFO: &[Subcommand] =
+pub(crate) const XINFO: &[Subcommand] =
     &[sub("CONSUMERS", 4, READ, SECOND), sub("GROUPS", 3, READ, SECOND), sub("STREAM", -3, READ, SECOND), HELP];
-static DOT_LAYOUT: &[Subcommand] = &[
+pub(crate) const DOT_LAYOUT: &[Subcommand] = &[
     sub("COMMIT", 3, ADMIN, NO_KEYS),
     sub("PLAN", 2, ADMIN, NO_KEYS),
     sub("REVERT", 2, ADMIN, NO_KEYS),
@@ -163,14 +163,14 @@ static DOT_LAYOUT: &[Subcommand] = &[
     sub("STAGE", -4, ADMIN, NO_KEYS),
     HELP,
 ];
-static DOT_BUCKET: &[Subcommand] = &[
+pub(crate) const DOT_BUCKET: &[Subcommand] = &[
     sub("DEL", 3, ADMIN, NO_KEYS),
     sub("GET", 3, ADMIN, NO_KEYS),
     sub("LIST", 2, ADMIN, NO_KEYS),
     sub("SET", -4, ADMIN, NO_KEYS),
     HELP,
 ];
-static DOT_FAULT: &[Subcommand] = &[
+pub(crate) const DOT_FAULT: &[Subcommand] = &[
     sub("CUT", -3, ADMIN, NO_KEYS),
     sub("DELAY", 3, ADMIN, NO_KEYS),
     sub("DROP", 3, ADMIN, NO_KEYS),
@@ -179,34 +179,9 @@ static DOT_FAULT: &[Subcommand] = &[
     HELP,
 ];
 
-/// Those of a command; most have none.
-pub(crate) fn subcommands(command: &Command) -> &'static [Subcommand] {
-    match command.name {
-        "ACL" => ACL,
-        "CLIENT" => CLIENT,
-        "CLUSTER" => CLUSTER,
-        "COMMAND" => COMMAND,
-        "CONFIG" => CONFIG,
-        "FUNCTION" => FUNCTION,
-        "LATENCY" => LATENCY,
-        "MEMORY" => MEMORY,
-        "MODULE" => MODULE,
-        "OBJECT" => OBJECT,
-        "PUBSUB" => PUBSUB_SUBS,
-        "SCRIPT" => SCRIPT,
-        "SLOWLOG" => SLOWLOG,
-        "XGROUP" => XGROUP,
-        "XINFO" => XINFO,
-        "DOT.LAYOUT" => DOT_LAYOUT,
-        "DOT.FAULT" => DOT_FAULT,
-        "DOT.BUCKET" => DOT_BUCKET,
-        _ => &[],
-    }
-}
-
 /// The one that is asked for.
 pub(crate) fn asked_for(command: &Command, arguments: &Arguments<'_>) -> Option<&'static Subcommand> {
-    subcommands(command).iter().find(|sub| arguments.is(1, sub.name))
+    command.subcommands.iter().find(|sub| arguments.is(1, sub.name))
 }
 
 /// Is there such a subcommand, and does it take so many arguments? Asked before a command is kept for later.
@@ -214,7 +189,7 @@ pub(crate) fn asked_for(command: &Command, arguments: &Arguments<'_>) -> Option<
 /// # Errors
 /// What is wrong.
 pub(crate) fn check(command: &Command, arguments: &Arguments<'_>) -> Result<(), Reply> {
-    if subcommands(command).is_empty() || arguments.len() < 2 {
+    if command.subcommands.is_empty() || arguments.len() < 2 {
         return Ok(());
     }
     match asked_for(command, arguments) {
@@ -239,14 +214,13 @@ mod tests {
     use replica::ByteString;
 
     use super::*;
-    use crate::command::dispatch::WITH_SUBCOMMANDS;
     use crate::command::spec::registry::all;
 
     #[test]
-    fn every_command_that_has_subcommands_names_them() {
+    fn every_command_with_subcommands_has_help() {
         for command in all() {
-            let has_help = subcommands(command).iter().any(|sub| sub.name == "HELP");
-            assert_eq!(has_help, WITH_SUBCOMMANDS.contains(&command.name), "{}", command.name);
+            let has_help = command.subcommands.iter().any(|sub| sub.name == "HELP");
+            assert_eq!(has_help, !command.subcommands.is_empty(), "{}", command.name);
         }
     }
 

@@ -7,11 +7,16 @@ use std::sync::Arc;
 
 use replica::{Answer, ByteString, CellId, CellKind, Context, Keys, Operation, Read, Request};
 
+use crate::acl::Access;
 use crate::command::data::streams::{
     Awaited, GROUP, PAGE_ENTRIES, begin, begin_for, invalid_id, last_id, length, shown,
 };
 use crate::command::limits::{CELLS_TIMES_KEY_BYTES, check_name};
 use crate::command::requests::request_with;
+use crate::command::spec::access::KeyAccess;
+use crate::command::spec::events;
+use crate::command::spec::events::Events;
+use crate::command::spec::subcommands;
 use crate::command::spec::{Command, IN_TURN, KeyPlaces, SECOND, WRITE, here, there};
 use crate::keyspace::quorums::Quorums;
 use crate::keyspace::stream::EntryId;
@@ -35,7 +40,9 @@ pub(in crate::command) static COMMANDS: &[Command] = &[
         GROUP,
         "CREATE, SETID, DESTROY, CREATECONSUMER, DELCONSUMER: who shares the entries of a stream.",
         xgroup,
-    ),
+    )
+    .subcommands(subcommands::XGROUP)
+    .notifies(Events::Custom(events::xgroup)),
     here(
         "XREADGROUP",
         -7,
@@ -45,7 +52,8 @@ pub(in crate::command) static COMMANDS: &[Command] = &[
         "Entries that nobody of a group was given yet, or those that a consumer has not acknowledged; may wait.",
         xreadgroup,
     )
-    .and_there(xreadgroup_there),
+    .and_there(xreadgroup_there)
+    .access(KeyAccess::All(Access::BOTH)),
 ];
 
 pub(super) fn no_such_group(group: &Group<'_>) -> Refused {

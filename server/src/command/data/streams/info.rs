@@ -11,6 +11,7 @@ use crate::command::data::streams::pending::idle;
 use crate::command::data::streams::{GROUP, last_id, length, shown};
 use crate::command::limits::check_name;
 use crate::command::requests::look_at;
+use crate::command::spec::subcommands;
 use crate::command::spec::{Command, READ, SECOND, here};
 use crate::keyspace::stream::EntryId;
 use crate::keyspace::stream::group::{Delivery, Group, groups};
@@ -29,7 +30,8 @@ pub(in crate::command) static COMMANDS: &[Command] = &[here(
     "STREAM key [FULL [COUNT n]], GROUPS key, CONSUMERS key group: what a stream is, and who shares it.",
     |arguments, session, node| look_at(arguments.get(2), arguments, session, node),
 )
-.and_there(xinfo)];
+.and_there(xinfo)
+.subcommands(subcommands::XINFO)];
 
 fn xinfo(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) -> Done {
     let (what, key) = (arguments.word(1), arguments.get(2));

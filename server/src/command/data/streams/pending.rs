@@ -5,10 +5,12 @@ use std::sync::Arc;
 
 use replica::Keys;
 
+use crate::acl::Access;
 use crate::command::data::streams::groups::{entry, group_of, no_such_group};
 use crate::command::data::streams::{GROUP, invalid_id};
 use crate::command::limits::{CELLS_TIMES_KEY_BYTES, check_cells_of, check_name};
 use crate::command::requests::looks;
+use crate::command::spec::access::KeyAccess;
 use crate::command::spec::{Command, ONE_KEY, READ, REMOVE_FAST, there};
 use crate::keyspace::stream::EntryId;
 use crate::keyspace::stream::group::{Delivery, Group, Notes};
@@ -20,7 +22,8 @@ use crate::resp::{Reply, parse_integer};
 pub(in crate::command) static COMMANDS: &[Command] = &[
     there("XACK", -4, REMOVE_FAST, ONE_KEY, GROUP, "Entries are done with; says how many.", xack),
     looks("XPENDING", -3, READ, ONE_KEY, GROUP, "What a group was given and has not acknowledged.", xpending),
-    there("XCLAIM", -6, REMOVE_FAST, ONE_KEY, GROUP, "Gives entries to another consumer.", xclaim),
+    there("XCLAIM", -6, REMOVE_FAST, ONE_KEY, GROUP, "Gives entries to another consumer.", xclaim)
+        .access(KeyAccess::All(Access::BOTH)),
     there(
         "XAUTOCLAIM",
         -6,
@@ -29,7 +32,8 @@ pub(in crate::command) static COMMANDS: &[Command] = &[
         GROUP,
         "Gives a consumer what others have held for long; says where to go on.",
         xautoclaim,
-    ),
+    )
+    .access(KeyAccess::All(Access::BOTH)),
 ];
 
 fn xack(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) -> Done {

@@ -1,0 +1,226 @@
+//! The keyspace notifications that each command causes, derived from its reply and from its keys before and after.
+
+use replica::{CellKind, Keys, Read, StoreError};
+
+use crate::command::spec::Command;
+use crate::command::spec::flags::Flags;
+use crate::request::arguments::Arguments;
+use crate::resp::Reply;
+
+/// Keyspace events in their order, each with its key.
+type Notices<'k> = Vec<(&'static str, &'k [u8])>;
+
+/// The events of a command that succeeded, besides `new` and `del`. A single event is on its first key.
+#[derive(Clone, Copy)]
+pub(crate) enum Events {
+    None,
+    Always(&'static str),
+    /// Only if it changed something.
+    IfWritten(&'static str),
+    /// Only if its reply is an integer above 0.
+    IfPositive(&'static str),
+    Custom(for<'k> fn(&Outcome<'_, 'k>) -> Notices<'k>),
+}
+
+/// What of a key tells whether a command has made it, changed it, taken it away.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Shape {
+    pub(crate) kind: Option<CellKind>,
+    pub(crate) cells: u64,
+}
+
+impl Shape {
+    pub(crate) fn of(keys: &Keys<'_, '_>, key: &[u8]) -> Result<Self, StoreError> {
+        let found = keys.read(key, &Read::Summary)?;
+        Ok(Self { kind: found.kind, cells: found.kind.map_or(0, |kind| found.counts.of(kind)) })
+    }
+}
+
+/// A key, before and after.
+pub(crate) struct Changed<'k> {
+    pub(crate) key: &'k [u8],
+    pub(crate) before: Shape,
+    pub(crate) after: Shape,
+}
+
+impl<'k> Changed<'k> {
+    pub(crate) fn is_new(&self) -> bool {
+        self.before.kind.is_none() && self.after.kind.is_some()
+    }
+
+    pub(crate) fn is_gone(&self) -> bool {
+        self.before.kind.is_some() && self.after.kind.is_none()
+    }
+}
+
+/// What a command came to.
+pub(crate) struct Outcome<'a, 'k> {
+    pub(crate) arguments: &'a Arguments<'k>,
+    pub(crate) reply: &'a Reply,
+    /// Did it change anything?
+    pub(crate) wrote: bool,
+    pub(crate) keys: Vec<Changed<'k>>,
+}
+
+/// What the removal of a cell is told of as.
+pub(crate) fn removal(kind: CellKind) -> Option<&'static str> {
+    match kind {
+        CellKind::Member => Some("srem"),
+        CellKind::Field => Some("hdel"),
+        CellKind::Score => Some("zrem"),
+        _ => None,
+    }
+}
+
+impl<'k> Outcome<'_, 'k> {
+    /// Records the command's events.
+    pub(crate) fn note(&self, command: &Command, keys: &mut Keys<'_, '_>) {
+        if self.reply.is_error() {
+            return;
+        }
+        if command.has(Flags::NOTIFIES_MISS) {
+            let missed = self.keys.iter().filter(|changed| changed.before.kind.is_none());
+            missed.for_each(|changed| keys.note(changed.key, "keymiss"));
+        }
+        self.keys.iter().filter(|changed| changed.is_new()).for_each(|changed| keys.note(changed.key, "new"));
+        let events = match command.events {
+            Events::None => Vec::new(),
+            Events::Always(event) => self.on_first([(true, event)]),
+            Events::IfWritten(event) => self.on_first([(self.wrote, event)]),
+            Events::IfPositive(event) => self.on_first([(self.is_positive(), event)]),
+            Events::Custom(events) => events(self),
+        };
+        events.iter().for_each(|(event, key)| keys.note(key, event));
+        let gone = self.keys.iter().filter(|it| it.is_gone() && !events.contains(&("rename_from", it.key)));
+        gone.for_each(|changed| keys.note(changed.key, "del"));
+    }
+
+    /// The events whose condition holds, each on the key that is the argument at its index.
+    fn on<const N: usize>(&self, events: [(bool, &'static str, usize); N]) -> Notices<'k> {
+        events.into_iter().filter(|it| it.0).map(|(_, event, at)| (event, self.arguments.get(at))).collect()
+    }
+
+    fn on_first<const N: usize>(&self, events: [(bool, &'static str); N]) -> Notices<'k> {
+        self.on(events.map(|(holds, event)| (holds, event, 1)))
+    }
+
+    /// Whether the key that is the argument at this index has changed in this way.
+    fn key_is(&self, at: usize, so: impl FnOnce(&Changed<'_>) -> bool) -> bool {
+        self.keys.iter().find(|changed| changed.key == self.arguments.get(at)).is_some_and(so)
+    }
+
+    fn existed(&self, at: usize) -> bool {
+        self.key_is(at, |it| it.before.kind.is_some())
+    }
+
+    fn first_exists(&self) -> bool {
+        self.key_is(1, |it| it.after.kind.is_some())
+    }
+
+    fn is_positive(&self) -> bool {
+        matches!(self.reply, Reply::Integer(count) if *count > 0)
+    }
+
+    fn has_word(&self, from: usize, words: &[&str]) -> bool {
+        (from..self.arguments.len()).any(|at| words.iter().any(|word| self.arguments.is(at, word)))
+    }
+
+    /// This event on every key that has lost an element.
+    fn on_shrunk(&self, event: &'static str) -> Notices<'k> {
+        self.keys.iter().filter(|it| it.after.cells < it.before.cells).map(|it| (event, it.key)).collect()
+    }
+}
+
+const TTL_OPTIONS: &[&str] = &["EX", "PX", "EXAT", "PXAT"];
+
+pub(crate) fn set<'k>(it: &Outcome<'_, 'k>) -> Notices<'k> {
+    let is_set = it.wrote && it.first_exists();
+    it.on_first([(is_set, "set"), (is_set && it.has_word(3, TTL_OPTIONS), "expire")])
+}
+
+pub(crate) fn getex<'k>(it: &Outcome<'_, 'k>) -> Notices<'k> {
+    let expires = it.first_exists() && it.has_word(2, TTL_OPTIONS);
+    it.on_first([(it.wrote && it.has_word(2, &["PERSIST"]), "persist"), (it.wrote && expires, "expire")])
+}
+
+pub(crate) fn setex<'k>(it: &Outcome<'_, 'k>) -> Notices<'k> {
+    it.on_first([(true, "set"), (true, "expire")])
+}
+
+pub(crate) fn mset<'k>(it: &Outcome<'_, 'k>) -> Notices<'k> {
+    (1..it.arguments.len()).step_by(2).filter(|_| it.wrote).map(|at| ("set", it.arguments.get(at))).collect()
+}
+
+pub(crate) fn expire<'k>(it: &Outcome<'_, 'k>) -> Notices<'k> {
+    it.on_first([(it.is_positive() && it.first_exists(), "expire")])
+}
+
+// A key that `RENAME`, `COPY` or `RESTORE` replaces counts as new.
+pub(crate) fn rename<'k>(it: &Outcome<'_, 'k>) -> Notices<'k> {
+    it.on([(it.wrote && it.existed(2), "new", 2), (it.wrote, "rename_from", 1), (it.wrote, "rename_to", 2)])
+}
+
+pub(crate) fn copy<'k>(it: &Outcome<'_, 'k>) -> Notices<'k> {
+    it.on([(it.wrote && it.existed(2), "new", 2), (it.wrote, "copy_to", 2)])
+}
+
+pub(crate) fn restore<'k>(it: &Outcome<'_, 'k>) -> Notices<'k> {
+    it.on_first([(it.existed(1), "new"), (it.first_exists(), "restore")])
+}
+
+pub(crate) fn ltrim<'k>(it: &Outcome<'_, 'k>) -> Notices<'k> {
+    it.on_first([(it.existed(1), "ltrim")])
+}
+
+pub(crate) fn lmpop<'k>(it: &Outcome<'_, 'k>) -> Notices<'k> {
+    it.on_shrunk(if it.has_word(3, &["LEFT"]) { "lpop" } else { "rpop" })
+}
+
+pub(crate) fn zmpop<'k>(it: &Outcome<'_, 'k>) -> Notices<'k> {
+    it.on_shrunk(if it.has_word(3, &["MIN"]) { "zpopmin" } else { "zpopmax" })
+}
+
+pub(crate) fn rpoplpush<'k>(it: &Outcome<'_, 'k>) -> Notices<'k> {
+    it.on([(it.wrote, "lpush", 2), (it.wrote, "rpop", 1)])
+}
+
+pub(crate) fn lmove<'k>(it: &Outcome<'_, 'k>) -> Notices<'k> {
+    let end = |at, left, right| if it.arguments.is(at, "LEFT") { left } else { right };
+    it.on([(it.wrote, end(4, "lpush", "rpush"), 2), (it.wrote, end(3, "lpop", "rpop"), 1)])
+}
+
+pub(crate) fn smove<'k>(it: &Outcome<'_, 'k>) -> Notices<'k> {
+    it.on([(it.wrote, "srem", 1), (it.wrote && it.key_is(2, |to| to.after.cells > to.before.cells), "sadd", 2)])
+}
+
+pub(crate) fn zadd<'k>(it: &Outcome<'_, 'k>) -> Notices<'k> {
+    it.on_first([(it.wrote, if it.has_word(2, &["INCR"]) { "zincr" } else { "zadd" })])
+}
+
+pub(crate) fn xadd<'k>(it: &Outcome<'_, 'k>) -> Notices<'k> {
+    it.on_first([(it.wrote, "xadd"), (it.wrote && it.key_is(1, |key| key.after.cells <= key.before.cells), "xtrim")])
+}
+
+pub(crate) fn xgroup<'k>(it: &Outcome<'_, 'k>) -> Notices<'k> {
+    let event = match it.arguments.word(1).as_str() {
+        "CREATE" => "xgroup-create",
+        "CREATECONSUMER" => "xgroup-createconsumer",
+        "DELCONSUMER" => "xgroup-delconsumer",
+        "DESTROY" => "xgroup-destroy",
+        _ => "xgroup-setid",
+    };
+    it.on([(it.wrote, event, 2)])
+}
+
+pub(crate) fn dot_del<'k>(it: &Outcome<'_, 'k>) -> Notices<'k> {
+    let event = it.keys.first().and_then(|key| removal(key.before.kind?));
+    event.map_or_else(Vec::new, |event| it.on_shrunk(event))
+}
+
+pub(crate) fn dot_resolve<'k>(it: &Outcome<'_, 'k>) -> Notices<'k> {
+    if it.arguments.is(2, "TYPE") { it.on_first([(it.is_positive(), "resolved")]) } else { dot_set(it) }
+}
+
+pub(crate) fn dot_set<'k>(it: &Outcome<'_, 'k>) -> Notices<'k> {
+    it.on_first([(it.wrote, if it.key_is(1, |key| key.after.kind == Some(CellKind::Field)) { "hset" } else { "set" })])
+}
