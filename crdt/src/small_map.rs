@@ -6,48 +6,48 @@ use std::collections::btree_map::{self, Entry};
 use std::ops::{Bound, RangeBounds};
 
 #[derive(Clone, Debug, Default)]
-pub(crate) enum Few<K, V> {
+pub(crate) enum SmallMap<K, V> {
     #[default]
     None,
     One(K, V),
     Many(BTreeMap<K, V>),
 }
 
-impl<K, V> Few<K, V> {
+impl<K, V> SmallMap<K, V> {
     pub(crate) fn len(&self) -> usize {
         match self {
-            Few::None => 0,
-            Few::One(..) => 1,
-            Few::Many(entries) => entries.len(),
+            SmallMap::None => 0,
+            SmallMap::One(..) => 1,
+            SmallMap::Many(entries) => entries.len(),
         }
     }
 
     /// The entries, ascending.
     pub(crate) fn iter(&self) -> Iter<'_, K, V> {
         match self {
-            Few::None => Iter::One(None),
-            Few::One(key, value) => Iter::One(Some((key, value))),
-            Few::Many(entries) => Iter::Many(entries.iter()),
+            SmallMap::None => Iter::One(None),
+            SmallMap::One(key, value) => Iter::One(Some((key, value))),
+            SmallMap::Many(entries) => Iter::Many(entries.iter()),
         }
     }
 }
 
-impl<K: Ord, V> Few<K, V> {
+impl<K: Ord, V> SmallMap<K, V> {
     pub(crate) fn is_empty(&self) -> bool {
         match self {
-            Few::None => true,
-            Few::One(..) => false,
-            Few::Many(entries) => entries.is_empty(),
+            SmallMap::None => true,
+            SmallMap::One(..) => false,
+            SmallMap::Many(entries) => entries.is_empty(),
         }
     }
 
     /// The entries of a range of keys, ascending.
     pub(crate) fn range(&self, keys: impl RangeBounds<K>) -> impl DoubleEndedIterator<Item = (&K, &V)> + '_ {
         let (one, many) = match self {
-            Few::None => (None, None),
-            Few::One(key, value) => (keys.contains(key).then_some((key, value)), None),
-            Few::Many(_) if is_empty_range(&keys) => (None, None), // of which the map would panic
-            Few::Many(entries) => (None, Some(entries.range(keys))),
+            SmallMap::None => (None, None),
+            SmallMap::One(key, value) => (keys.contains(key).then_some((key, value)), None),
+            SmallMap::Many(_) if is_empty_range(&keys) => (None, None), // of which the map would panic
+            SmallMap::Many(entries) => (None, Some(entries.range(keys))),
         };
         one.into_iter().chain(many.into_iter().flatten())
     }
@@ -57,9 +57,9 @@ impl<K: Ord, V> Few<K, V> {
         K: Borrow<Q>,
     {
         match self {
-            Few::None => None,
-            Few::One(only, value) => (only.borrow() == key).then_some(value),
-            Few::Many(entries) => entries.get(key),
+            SmallMap::None => None,
+            SmallMap::One(only, value) => (only.borrow() == key).then_some(value),
+            SmallMap::Many(entries) => entries.get(key),
         }
     }
 
@@ -69,7 +69,7 @@ impl<K: Ord, V> Few<K, V> {
         K: Clone,
         V: Default,
     {
-        if let Few::Many(entries) = self {
+        if let SmallMap::Many(entries) = self {
             match entries.entry(key.clone()) {
                 Entry::Vacant(vacant) => {
                     let mut value = V::default();
@@ -97,34 +97,34 @@ impl<K: Ord, V> Few<K, V> {
         K: Clone,
         V: Default,
     {
-        if !matches!(self, Few::Many(_)) && self.get(&key).is_none() {
+        if !matches!(self, SmallMap::Many(_)) && self.get(&key).is_none() {
             self.insert(key.clone(), V::default());
         }
         match self {
-            Few::Many(entries) => entries.entry(key).or_default(),
-            Few::One(_, value) => value,
-            Few::None => unreachable!("an entry was put in"),
+            SmallMap::Many(entries) => entries.entry(key).or_default(),
+            SmallMap::One(_, value) => value,
+            SmallMap::None => unreachable!("an entry was put in"),
         }
     }
 
     /// Keeps the entries that `keep` wants.
     pub(crate) fn retain(&mut self, mut keep: impl FnMut(&K, &mut V) -> bool) {
         match self {
-            Few::None => {}
-            Few::One(key, value) => {
+            SmallMap::None => {}
+            SmallMap::One(key, value) => {
                 if !keep(key, value) {
-                    *self = Few::None;
+                    *self = SmallMap::None;
                 }
             }
-            Few::Many(entries) => entries.retain(keep),
+            SmallMap::Many(entries) => entries.retain(keep),
         }
     }
 
     pub(crate) fn iter_mut(&mut self) -> impl Iterator<Item = (&K, &mut V)> + '_ {
         let (one, many) = match self {
-            Few::None => (None, None),
-            Few::One(key, value) => (Some((&*key, value)), None),
-            Few::Many(entries) => (None, Some(entries)),
+            SmallMap::None => (None, None),
+            SmallMap::One(key, value) => (Some((&*key, value)), None),
+            SmallMap::Many(entries) => (None, Some(entries)),
         };
         one.into_iter().chain(many.into_iter().flatten())
     }
@@ -135,47 +135,47 @@ impl<K: Ord, V> Few<K, V> {
 
     pub(crate) fn last_up_to(&self, key: &K) -> Option<(&K, &V)> {
         match self {
-            Few::None => None,
-            Few::One(only, value) => (only <= key).then_some((only, value)),
-            Few::Many(entries) => entries.range(..=key).next_back(),
+            SmallMap::None => None,
+            SmallMap::One(only, value) => (only <= key).then_some((only, value)),
+            SmallMap::Many(entries) => entries.range(..=key).next_back(),
         }
     }
 
     pub(crate) fn last_before_mut(&mut self, key: &K) -> Option<&mut V> {
         match self {
-            Few::None => None,
-            Few::One(only, value) => (&*only < key).then_some(value),
-            Few::Many(entries) => entries.range_mut(..key).next_back().map(|(_, value)| value),
+            SmallMap::None => None,
+            SmallMap::One(only, value) => (&*only < key).then_some(value),
+            SmallMap::Many(entries) => entries.range_mut(..key).next_back().map(|(_, value)| value),
         }
     }
 
     pub(crate) fn first_from(&self, key: &K) -> Option<(&K, &V)> {
         match self {
-            Few::None => None,
-            Few::One(only, value) => (only >= key).then_some((only, value)),
-            Few::Many(entries) => entries.range(key..).next(),
+            SmallMap::None => None,
+            SmallMap::One(only, value) => (only >= key).then_some((only, value)),
+            SmallMap::Many(entries) => entries.range(key..).next(),
         }
     }
 
     pub(crate) fn insert(&mut self, key: K, value: V) {
         *self = match std::mem::take(self) {
-            Few::None => Few::One(key, value),
-            Few::One(only, _) if only == key => Few::One(key, value),
-            Few::One(only, first) => Few::Many(BTreeMap::from([(only, first), (key, value)])),
-            Few::Many(mut entries) => {
+            SmallMap::None => SmallMap::One(key, value),
+            SmallMap::One(only, _) if only == key => SmallMap::One(key, value),
+            SmallMap::One(only, first) => SmallMap::Many(BTreeMap::from([(only, first), (key, value)])),
+            SmallMap::Many(mut entries) => {
                 entries.insert(key, value);
-                Few::Many(entries)
+                SmallMap::Many(entries)
             }
         };
     }
 
     pub(crate) fn remove(&mut self, key: &K) -> Option<V> {
         match self {
-            Few::One(only, _) if only == key => match std::mem::take(self) {
-                Few::One(_, value) => Some(value),
+            SmallMap::One(only, _) if only == key => match std::mem::take(self) {
+                SmallMap::One(_, value) => Some(value),
                 _ => None,
             },
-            Few::Many(entries) => entries.remove(key),
+            SmallMap::Many(entries) => entries.remove(key),
             _ => None,
         }
     }
@@ -190,21 +190,21 @@ fn is_empty_range<K: Ord>(keys: &impl RangeBounds<K>) -> bool {
 }
 
 /// However many they are, what counts is what they are.
-impl<K: PartialEq, V: PartialEq> PartialEq for Few<K, V> {
+impl<K: PartialEq, V: PartialEq> PartialEq for SmallMap<K, V> {
     fn eq(&self, other: &Self) -> bool {
         self.iter().eq(other.iter())
     }
 }
 
-impl<K: Eq, V: Eq> Eq for Few<K, V> {}
+impl<K: Eq, V: Eq> Eq for SmallMap<K, V> {}
 
-impl<K: Ord, V> FromIterator<(K, V)> for Few<K, V> {
+impl<K: Ord, V> FromIterator<(K, V)> for SmallMap<K, V> {
     fn from_iter<I: IntoIterator<Item = (K, V)>>(entries: I) -> Self {
         let mut entries = entries.into_iter();
         match (entries.next(), entries.next()) {
-            (None, _) => Few::None,
-            (Some((key, value)), None) => Few::One(key, value),
-            (Some(first), Some(second)) => Few::Many([first, second].into_iter().chain(entries).collect()),
+            (None, _) => SmallMap::None,
+            (Some((key, value)), None) => SmallMap::One(key, value),
+            (Some(first), Some(second)) => SmallMap::Many([first, second].into_iter().chain(entries).collect()),
         }
     }
 }
@@ -257,7 +257,7 @@ impl<K, V> ExactSizeIterator for Iter<'_, K, V> {}
 
 #[cfg(test)]
 mod tests {
-    use super::Few;
+    use super::SmallMap;
     use quickcheck::quickcheck;
     use std::collections::BTreeMap;
     use std::ops::Bound;
@@ -265,7 +265,7 @@ mod tests {
     quickcheck! {
         /// Steps on a small domain, so that it often has none, one or two entries.
         fn it_is_a_map(steps: Vec<(u8, u8, u16)>) -> bool {
-            let (mut few, mut model) = (Few::default(), BTreeMap::new());
+            let (mut few, mut model) = (SmallMap::default(), BTreeMap::new());
             for (kind, key, value) in steps {
                 let key = key % 4;
                 match kind % 5 {

@@ -216,7 +216,9 @@ mod tests {
     use std::borrow::Cow;
 
     use super::Capabilities;
-    use crate::{ByteString, CellId, CellKind, Medium, Message, Operation, PartitionId, Read, Request, Ticket, Write};
+    use crate::{
+        AckLevel, ByteString, CellId, CellKind, Message, Operation, PartitionId, Read, Request, Ticket, Write,
+    };
 
     #[test]
     fn both_have_what_each_has() {
@@ -238,7 +240,7 @@ mod tests {
             let state = crate::KeyState { key, residual, cells, whole: true, events: Vec::new() };
             let add = Operation::Write(Write::Add(vec![id.name.clone().into()]));
             for message in [
-                Message::Delta(Ticket(1), partition, Medium::Disk, vec![change]),
+                Message::Delta(Ticket(1), partition, AckLevel::Disk, vec![change]),
                 Message::Forward(Ticket(1), Request::new(partition, "key", add)),
                 Message::Fetch(Ticket(1), partition, state.key.clone(), Read::Cells(vec![id]), 0),
                 Message::FetchedState(Ticket(1), partition, Box::new(state), Default::default()),
@@ -265,7 +267,7 @@ mod tests {
         let range = Message::Forward(Ticket(1), request(Operation::Read(Read::prefix(CellKind::Field, b"a", 1))));
         let looks = Message::Forward(Ticket(1), request(Operation::Read(Read::Call(b"count".as_slice().into()))));
         let unreadable = Message::Unreadable(partition);
-        let written = Message::DeltaWritten(Ticket(1), partition, Medium::Memory, Box::default(), Vec::new());
+        let written = Message::DeltaWritten(Ticket(1), partition, AckLevel::Memory, Box::default(), Vec::new());
         for message in [&stored, &passed_on, &weighed, &range, &looks, &unreadable, &written] {
             assert!(message.understood(Capabilities::default()).is_none(), "{message:?}");
         }
@@ -281,12 +283,12 @@ mod tests {
             ),
             (Message::ForwardWrite(Ticket(1), write.clone()), Message::Forward(Ticket(1), write)),
             (
-                Message::DeltaFor(nobody, Ticket(1), partition, Medium::Disk, Vec::new()),
-                Message::Delta(Ticket::NOBODY, partition, Medium::Disk, Vec::new()),
+                Message::DeltaFor(nobody, Ticket(1), partition, AckLevel::Disk, Vec::new()),
+                Message::Delta(Ticket::NOBODY, partition, AckLevel::Disk, Vec::new()),
             ),
             (
-                Message::HeldUnder(Ticket(1), partition, Medium::Disk, 7),
-                Message::DeltaHeld(Ticket(1), partition, Medium::Disk),
+                Message::HeldUnder(Ticket(1), partition, AckLevel::Disk, 7),
+                Message::DeltaHeld(Ticket(1), partition, AckLevel::Disk),
             ),
             (Message::FetchedAside(Ticket(1), partition, None), Message::FetchedSame(Ticket(1), partition)),
         ];

@@ -22,12 +22,12 @@ use std::sync::Arc;
 use causal::HybridClock;
 
 use crate::context::Context;
-use crate::core::active_expiry::Endings;
+use crate::core::active_expiry::ActiveExpiry;
 use crate::core::clock::MAX_DRIFT_MS;
 use crate::core::coordinate::{Bringing, Hedges, InPlace, Parked, Pending};
 use crate::core::durability::Held;
-use crate::core::in_flight::OnTheWay;
-use crate::core::previous_owners::Formers;
+use crate::core::in_flight::InFlight;
+use crate::core::previous_owners::PreviousOwners;
 use crate::core::streams::Streams;
 use crate::core::verify::Scrubbing;
 use crate::error::StoreError;
@@ -43,8 +43,10 @@ use crate::store::{Batch, BatchSeq, Edits, Store};
 pub use crate::operation::RequestId;
 pub use crate::partition::inspect::Contents;
 pub use coordinate::HedgeCount;
-pub use interface::{Action, Durability, Event, LAST_WORDS_MS, MergeReport, Now, Repeats, Settings, Standing, TICK_MS};
-pub use read_budget::{Scales, Weight};
+pub use interface::{
+    Action, Durability, Event, HintStats, LAST_WORDS_MS, MergeReport, Now, RetryPolicy, Settings, TICK_MS,
+};
+pub use read_budget::{ReadBudget, Reservation};
 
 /// A partition is compared with its other replicas once in so many ticks.
 const TICKS_PER_ROUND: u64 = 10;
@@ -64,7 +66,7 @@ pub struct Core {
     pending: BTreeMap<Ticket, Pending>,
     /// Writes that were passed on again and are not answered yet.
     repeated: BTreeSet<RequestId>,
-    scales: Scales,
+    scales: ReadBudget,
     hedges: Hedges,
     refused_to_stand_in: u64,
     /// Partitions of which no owner answers, and for a write to which it has had no room.
@@ -93,11 +95,11 @@ pub struct Core {
     returning: BTreeSet<PartitionId>,
     scrubbing: Scrubbing,
     streams: Streams,
-    on_the_way: OnTheWay,
-    endings: Endings,
+    in_flight: InFlight,
+    active_expiry: ActiveExpiry,
     /// When the last event was handled.
     handled_ms: u64,
-    formers: Formers,
+    formers: PreviousOwners,
     logs_are_too_large: bool,
     procedures: Arc<dyn Procedures>,
 }
@@ -114,7 +116,7 @@ impl Core {
         store: &dyn Store,
     ) -> Result<Self, StoreError> {
         let (mut partitions, orders): (Vec<_>, _) = ((0..PARTITIONS).map(|_| None).collect(), Budget::default());
-        let mut formers = Formers::default();
+        let mut formers = PreviousOwners::default();
         for id in share {
             if let Some(kept) = store.get(&record::formers(id))? {
                 formers.load(id, &kept)?;
@@ -134,7 +136,7 @@ impl Core {
             partitions,
             pending: BTreeMap::new(),
             repeated: BTreeSet::new(),
-            scales: Scales::default(),
+            scales: ReadBudget::default(),
             hedges: Hedges::default(),
             refused_to_stand_in: 0,
             too_full_for: BTreeSet::new(),
@@ -155,8 +157,8 @@ impl Core {
             returning: BTreeSet::new(),
             scrubbing: Scrubbing::default(),
             streams: Streams::default(),
-            on_the_way: OnTheWay::default(),
-            endings: Endings::default(),
+            in_flight: InFlight::default(),
+            active_expiry: ActiveExpiry::default(),
             handled_ms: 0,
             formers,
             logs_are_too_large: false,
@@ -173,7 +175,7 @@ impl Core {
 
     /// The same, weighing what waits on these scales.
     #[must_use]
-    pub fn with_scales(self, scales: Scales) -> Self {
+    pub fn with_scales(self, scales: ReadBudget) -> Self {
         Self { scales, ..self }
     }
 
@@ -240,7 +242,7 @@ impl Core {
     /// [`Event::Tick`].
     #[must_use]
     pub fn due_ms(&self) -> Option<u64> {
-        let work = [self.hedges.next_ms(), self.streams.next_ms(), self.endings.next_ms()];
+        let work = [self.hedges.next_ms(), self.streams.next_ms(), self.active_expiry.next_ms()];
         work.into_iter().flatten().min()
     }
 
@@ -279,13 +281,13 @@ impl Core {
     }
 
     /// What it keeps for owners that did not answer, and how often it has taken no more since it was last asked.
-    pub fn take_standing(&mut self) -> Standing {
-        Standing { bytes: self.standing_bytes(), refused: std::mem::take(&mut self.refused_to_stand_in) }
+    pub fn take_standing(&mut self) -> HintStats {
+        HintStats { bytes: self.standing_bytes(), refused: std::mem::take(&mut self.refused_to_stand_in) }
     }
 
     /// How many keys that had ended it has removed, since it was last asked.
     pub fn take_ended_keys(&mut self) -> u64 {
-        self.endings.take_keys()
+        self.active_expiry.take_keys()
     }
 
     fn on_tick(&mut self, step: &mut Step<'_>) {

@@ -48,4 +48,4 @@ pub trait Detector: Debug + Send {
 pub const MAX_STRETCH_PERCENT: u64 = 300;
 
 /// How often nodes say that they are there.
-pub const BEAT_MS: u64 = 250;
+pub const HEARTBEAT_MS: u64 = 250;

@@ -15,7 +15,7 @@ use std::sync::Arc;
 
 use crate::digest::{hash_of, mix};
 use crate::id::{NodeId, PartitionId};
-use crate::quorum::{Medium, Need, Receipt, Verdict};
+use crate::quorum::{AckLevel, Need, Receipt, Verdict};
 pub use decided::{Change as LayoutChange, Layout, Layouts, MAX_REPLICAS, Proposal, Refused};
 pub(crate) use decided::{check, equal_shares, propose};
 use members::ranked;
@@ -138,7 +138,7 @@ impl Replicas {
     pub(crate) fn verdict(&self, need: Need, receipt: &Receipt, possible: &[NodeId]) -> Verdict {
         let done = receipt.all();
         let on_disk = usize::from(need.on_disk);
-        let holders = receipt.holders.iter().filter(|holder| holder.medium == Medium::Disk);
+        let holders = receipt.holders.iter().filter(|holder| holder.medium == AckLevel::Disk);
         let on_disk_now = holders.filter(|holder| !need.strict || self.serving.contains(&holder.node)).count();
         if self.is_enough(need, &done, possible) && on_disk_now >= on_disk {
             Verdict::Reached
@@ -335,7 +335,7 @@ mod tests {
     use super::{LayoutChange, Member, Members, PartitionSet, Presence, Refused, View};
     use crate::id::{Actor, ClusterId, Incarnation, NodeId, PARTITIONS, PartitionId};
     use crate::placement::Role;
-    use crate::quorum::{Holder, Medium, Part, Quorum, QuorumKind, Receipt, Verdict};
+    use crate::quorum::{AckLevel, Holder, Part, Quorum, QuorumKind, Receipt, Verdict};
     use std::collections::BTreeSet;
     use uuid::Uuid;
 
@@ -501,7 +501,7 @@ mod tests {
         let strict_read = |members: &Members, by: &[NodeId]| {
             let view = View::new(node(3), members.clone(), BTreeSet::new());
             let replicas = view.replicas(partition);
-            let holders = by.iter().map(|node| Holder { node: *node, part: Part::Owner, medium: Medium::Memory });
+            let holders = by.iter().map(|node| Holder { node: *node, part: Part::Owner, medium: AckLevel::Memory });
             let need = Quorum { kind: QuorumKind::Strict, ..Quorum::default() }.need(replicas.majority_with_lost());
             replicas.verdict(need, &Receipt { holders: holders.collect() }, &replicas.serving)
         };
@@ -531,7 +531,7 @@ mod tests {
         let replicas = view.replicas(partition);
         let need = Quorum::default().need(replicas.majority());
         let verdict = |owners: &[u128], to_come: &[u128], alive: &BTreeSet<_>| {
-            let holders = owners.iter().map(|n| Holder { node: node(*n), part: Part::Owner, medium: Medium::Memory });
+            let holders = owners.iter().map(|n| Holder { node: node(*n), part: Part::Owner, medium: AckLevel::Memory });
             let (receipt, to_come) = (Receipt { holders: holders.collect() }, to_come.iter().map(|n| node(*n)));
             let in_sight = (alive, &BTreeSet::new());
             replicas.verdict_of_write(need, &receipt, &to_come.collect::<Vec<_>>(), &replicas.serving, in_sight)

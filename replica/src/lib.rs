@@ -75,11 +75,11 @@ pub use cluster_metadata::{
 };
 pub use context::{Context, MAX_RUN_EVENTS};
 pub use core::{
-    Action, Contents, Core, Durability, Event, HedgeCount, LAST_WORDS_MS, MergeReport, Now, Repeats, RequestId, Scales,
-    Settings, Standing, TICK_MS, Weight,
+    Action, Contents, Core, Durability, Event, HedgeCount, HintStats, LAST_WORDS_MS, MergeReport, Now, ReadBudget,
+    RequestId, Reservation, RetryPolicy, Settings, TICK_MS,
 };
 pub use coverage::Sweep;
-pub use detector::BEAT_MS;
+pub use detector::HEARTBEAT_MS;
 pub use detector::{Detector, MAX_STRETCH_PERCENT, Opinion, Swim, Word};
 pub use duplicate_id::{Callers, Objection, REFUSED_MS};
 pub use error::{DAMAGED, StoreError};
@@ -95,13 +95,20 @@ pub use message::{
 pub use model::place::{CellId, CellKind, Counts, Place};
 pub use model::position::Position;
 pub use operation::{
-    Answer, ByteString, Failure, Found, Observed, Operation, OwnerReport, PeerEntropy, Read, Request, Tells, Write,
+    Answer, ByteString, Exposure, Failure, Found, Observed, Operation, OwnerReport, PeerEntropy, Read, Request, Write,
     Written,
 };
 pub use partition::procedure::{Mapped, NoProcedures, Procedures};
 pub use partition::{Keys, MergeNote, Noted, Start, VisitCell, WriteNote, introduce_anew};
 pub use placement::{MAX_CAPACITY, MAX_ZONE_BYTES, Move, Owners, Plan, Role, plan};
-pub use quorum::{Holder, Medium, Part, Quorum, QuorumKind, Receipt};
+pub use quorum::{AckLevel, Holder, Part, Quorum, QuorumKind, Receipt};
 pub use record::{CellState, KeyHash, NEVER};
 pub use residual::Residual;
 pub use store::{Batch, BatchSeq, MemoryStore, Store, Visit, merge_scan, prefix_end};
+
+// The names of the first release.
+#[doc(hidden)]
+pub use crate::{
+    AckLevel as Medium, Exposure as Tells, HEARTBEAT_MS as BEAT_MS, HintStats as Standing, ReadBudget as Scales,
+    Reservation as Weight, RetryPolicy as Repeats,
+};

@@ -9,7 +9,7 @@ use crate::context::{Context, MAX_RUN_EVENTS};
 use crate::id::{Actor, Dot, Entry, NodeId, PartitionId, Seen};
 use crate::model::place::{CellId, Place};
 use crate::operation::{Answer, ByteString, Operation, OwnerReport, Read, Request, Write, Written};
-use crate::quorum::Medium;
+use crate::quorum::AckLevel;
 use crate::record::CellState;
 use crate::residual::Residual;
 
@@ -169,9 +169,9 @@ pub enum Message {
     /// What came of it.
     Forwarded(Ticket, PartitionId, Answer),
     /// Events of one command: apply all or none, and say so when they are held there (at least).
-    Delta(Ticket, PartitionId, Medium, Vec<Change>),
+    Delta(Ticket, PartitionId, AckLevel, Vec<Change>),
     /// The delta is applied, and held there.
-    DeltaHeld(Ticket, PartitionId, Medium),
+    DeltaHeld(Ticket, PartitionId, AckLevel),
     /// This node stands in for too much already.
     DeltaRefused(Ticket, PartitionId),
     /// What have you of this key? The digest is that of the asker's own.
@@ -212,7 +212,7 @@ pub enum Message {
     InspectStored(Ticket, PartitionId, ByteString),
     /// As [`Message::DeltaHeld`], and by which decisions on who owns what the sender lives: see
     /// [`View::placement`](crate::View::placement).
-    HeldUnder(Ticket, PartitionId, Medium, u64),
+    HeldUnder(Ticket, PartitionId, AckLevel, u64),
     /// What one has that does not own the partition in its own picture, be it an owner in that of the asker: this, or
     /// the same.
     FetchedAside(Ticket, PartitionId, Option<Box<(KeyState, Context)>>),
@@ -221,9 +221,9 @@ pub enum Message {
     /// As [`Message::Forward`], of a write, by an owner: it counts itself who holds what comes of it.
     ForwardWrite(Ticket, Request),
     /// Events of the command that the receiver has passed on so, what the command did, and who holds it by now.
-    DeltaWritten(Ticket, PartitionId, Medium, Box<Written>, Vec<Change>),
+    DeltaWritten(Ticket, PartitionId, AckLevel, Box<Written>, Vec<Change>),
     /// As [`Message::Delta`], to be told to the node that counts.
-    DeltaFor(NodeId, Ticket, PartitionId, Medium, Vec<Change>),
+    DeltaFor(NodeId, Ticket, PartitionId, AckLevel, Vec<Change>),
     /// As [`Message::Forwarded`], where not the sender has looked through the partition, but this owner in its place.
     ForwardedBy(NodeId, Ticket, PartitionId, Answer),
     /// Who may take themselves for owners of it, for all you know?

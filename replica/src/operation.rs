@@ -33,7 +33,7 @@ pub struct Request {
     pub session: Option<Box<Context>>,
     /// What the asker makes of the answer. It is nothing to other nodes.
     #[serde(skip)]
-    pub tells: Tells,
+    pub tells: Exposure,
 }
 
 /// What somebody who is answered passes on: what it says of dots and contexts as well, or values only.
@@ -41,7 +41,7 @@ pub struct Request {
 /// Whoever has seen an event may remove exactly that one. Of events that nobody has seen a partition need not keep
 /// apart those that say the same.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Tells {
+pub enum Exposure {
     /// Perhaps all of it.
     #[default]
     Events,
@@ -54,7 +54,7 @@ impl Request {
     #[must_use]
     pub fn new(partition: PartitionId, key: impl Into<Vec<u8>>, operation: Operation) -> Self {
         let (key, quorum) = (key.into(), Quorum::default());
-        Self { partition, key, operation, quorum, timeout_ms: None, session: None, tells: Tells::default() }
+        Self { partition, key, operation, quorum, timeout_ms: None, session: None, tells: Exposure::default() }
     }
 }
 

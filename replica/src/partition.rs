@@ -452,7 +452,7 @@ impl Partition {
     /// Removes every record, keeping only how much was minted: a later life here goes on from there.
     pub(crate) fn drop_all(&mut self, txn: &mut Txn<'_>) -> Result<(), StoreError> {
         let tables = [record::keys(self.id), record::cells_of_all(self.id), record::residuals(self.id)];
-        let tables = tables.into_iter().chain([record::names(self.id), record::endings(self.id)]);
+        let tables = tables.into_iter().chain([record::names(self.id), record::expiry_index(self.id)]);
         for prefix in tables.chain([DotTable::Log.all(self.id), DotTable::Resets.all(self.id)]) {
             let mut paths = Vec::new();
             txn.scan(&prefix, &prefix, &mut |path, _| {

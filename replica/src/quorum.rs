@@ -107,7 +107,7 @@ pub(crate) enum Verdict {
 
 /// Where a node holds what it was told.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub enum Medium {
+pub enum AckLevel {
     /// It is applied, and its disk has been asked to keep it.
     Memory,
     /// It is on disk.
@@ -130,8 +130,8 @@ pub struct Holder {
     pub node: NodeId,
     /// As what.
     pub part: Part,
-    /// Where it holds a write; for a read, [`Medium::Memory`].
-    pub medium: Medium,
+    /// Where it holds a write; for a read, [`AckLevel::Memory`].
+    pub medium: AckLevel,
 }
 
 /// Who had taken part in a request when it was answered. Others may have since.
@@ -144,7 +144,7 @@ pub struct Receipt {
 impl Receipt {
     /// Of what one owner has read by itself.
     pub(crate) fn read_by(owner: NodeId) -> Self {
-        Self { holders: vec![Holder { node: owner, part: Part::Owner, medium: Medium::Memory }] }
+        Self { holders: vec![Holder { node: owner, part: Part::Owner, medium: AckLevel::Memory }] }
     }
 
     /// Adds those of another receipt, each node once. O(holders x holders).
@@ -160,7 +160,7 @@ impl Receipt {
     /// How many hold it on disk.
     #[must_use]
     pub fn on_disk(&self) -> usize {
-        self.holders.iter().filter(|holder| holder.medium == Medium::Disk).count()
+        self.holders.iter().filter(|holder| holder.medium == AckLevel::Disk).count()
     }
 
     /// Notes an answer; a node that has answered before may hold it on disk now.

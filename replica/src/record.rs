@@ -254,13 +254,13 @@ pub(crate) fn formers(partition: PartitionId) -> Vec<u8> {
 }
 
 /// All keys that end, by when.
-pub(crate) fn endings(partition: PartitionId) -> Vec<u8> {
+pub(crate) fn expiry_index(partition: PartitionId) -> Vec<u8> {
     start(b'E', partition)
 }
 
 /// That a key ends, and when.
 pub(crate) fn ending(partition: PartitionId, at_ms: u64, key: &[u8]) -> Vec<u8> {
-    let mut out = endings(partition);
+    let mut out = expiry_index(partition);
     out.extend_from_slice(&at_ms.to_be_bytes());
     out.extend_from_slice(key);
     out

@@ -70,9 +70,9 @@ use crate::sim::faults::Troubles;
 use crate::sim::network::{Network, Packet};
 use crate::sim::scene::Stage;
 use crate::{
-    Actor, Answer, BEAT_MS, BatchSeq, Callers, Capabilities, Cluster, ClusterId, Contents, Context, Core,
-    DEFAULT_REPLICAS, Decisions, Dot, Event, Incarnation, Member, Members, MemoryStore, NoProcedures, NodeId,
-    PartitionId, PartitionSet, Procedures, Request, RequestId, TICK_MS,
+    Actor, Answer, BatchSeq, Callers, Capabilities, Cluster, ClusterId, Contents, Context, Core, DEFAULT_REPLICAS,
+    Decisions, Dot, Event, HEARTBEAT_MS, Incarnation, Member, Members, MemoryStore, NoProcedures, NodeId, PartitionId,
+    PartitionSet, Procedures, Request, RequestId, TICK_MS,
 };
 
 /// What a run is made of.
@@ -493,7 +493,7 @@ impl<'c> World<'c> {
             }
             What::Beat { node, life } if self.nodes[node].life == life => {
                 self.cluster(node, |cluster, now, out| cluster.tick(now, out));
-                self.at(self.now_ms + BEAT_MS, What::Beat { node, life });
+                self.at(self.now_ms + HEARTBEAT_MS, What::Beat { node, life });
             }
             What::Sync { node, life, upto } if self.nodes[node].life == life => self.sync(node, upto),
             What::Tick { .. } | What::Beat { .. } | What::Sync { .. } | What::Wake { .. } => {}

@@ -19,6 +19,9 @@ use tokio::sync::Notify;
 use crate::acl::DEFAULT;
 use crate::clients::pubsub::Subscriber;
 
+#[doc(hidden)]
+pub use ConnectionPermit as Seat;
+
 /// What others may know of a connection.
 #[derive(Debug)]
 pub struct Client {
@@ -274,9 +277,9 @@ pub struct Clients {
 
 /// The place of a connection among those that may be open; free again when this is dropped.
 #[derive(Debug)]
-pub struct Seat(Arc<AtomicU64>);
+pub struct ConnectionPermit(Arc<AtomicU64>);
 
-impl Drop for Seat {
+impl Drop for ConnectionPermit {
     fn drop(&mut self) {
         self.0.fetch_sub(1, Ordering::Relaxed);
     }
@@ -285,9 +288,9 @@ impl Drop for Seat {
 impl Clients {
     /// A place for one who has come just now, if there may be so many. (Who is counted only when he is served comes in with
     /// all others who came at once.)
-    pub(crate) fn seat(&self, most: u64) -> Option<Seat> {
+    pub(crate) fn seat(&self, most: u64) -> Option<ConnectionPermit> {
         let before = self.seats.fetch_add(1, Ordering::Relaxed);
-        let seat = Seat(Arc::clone(&self.seats));
+        let seat = ConnectionPermit(Arc::clone(&self.seats));
         (before < most).then_some(seat)
     }
 

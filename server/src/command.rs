@@ -21,7 +21,10 @@ pub(crate) mod table;
 mod transactions;
 
 pub use dispatch::{ends_with_client, find, is_held_up, is_in_turn, run};
-pub use spec::{Command, KeyPlaces};
+pub use spec::{Command, KeySpec};
+
+#[doc(hidden)]
+pub use spec::KeySpec as KeyPlaces;
 
 pub use crate::request::arguments::Arguments;
 pub use crate::request::session::{Choice as Tracking, Mode};

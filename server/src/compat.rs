@@ -14,7 +14,7 @@ pub mod connection {
 }
 
 pub mod crowd {
-    pub use crate::clients::admission::{Crowd, HELD_BYTES, Turn};
+    pub use crate::clients::admission::{Admission as Crowd, HELD_BYTES, Turn};
 }
 
 pub mod cursors {
@@ -55,7 +55,7 @@ pub mod functions {
 
 pub mod gather {
     pub use crate::request::step::{Finish, Step, Wait};
-    pub use crate::runtime::worker::gather::{Begun, Gather};
+    pub use crate::runtime::worker::gather::{Gather, InFlight as Begun};
 }
 
 pub mod geo {
@@ -91,7 +91,7 @@ pub mod monitors {
 }
 
 pub mod nameplate {
-    pub use crate::storage::node_file::{Nameplate, Plate};
+    pub use crate::storage::node_file::{NodeFile as Nameplate, NodeMetadata as Plate};
 }
 
 pub mod notifications {

@@ -37,7 +37,7 @@ use tokio_io_timeout::TimeoutStream;
 use crate::config::MAX_VALUE_BYTES;
 use crate::error::Error;
 use crate::http::commands::Commands;
-use crate::http::concurrency_limit::Turns;
+use crate::http::concurrency_limit::ConcurrencyLimit;
 use crate::net::tls::{Duplex, HANDSHAKE_TIME};
 use crate::node::Node;
 use crate::node::drain::{Drain, Stage};
@@ -65,7 +65,7 @@ const DESCRIPTION: &str = include_str!("http/openapi.json");
 struct App {
     node: Arc<Node>,
     commands: Commands,
-    turns: Turns,
+    turns: ConcurrencyLimit,
 }
 
 /// Everything that is served, but for the page's own files.
@@ -97,7 +97,7 @@ fn router(app: App) -> Router {
 }
 
 /// Where connections come in.
-pub(crate) struct Door<L> {
+pub(crate) struct Listener<L> {
     pub(crate) listener: L,
     /// Are they encrypted?
     pub(crate) by_tls: bool,
@@ -105,19 +105,23 @@ pub(crate) struct Door<L> {
 
 /// Serves from a thread of its own, if there is a door: what is large here does not hold up a worker. It says how the node
 /// is from the beginning, and the rest once that one takes clients, which it is told by the sender that this gives back.
-pub(crate) fn start(node: &Arc<Node>, doors: Vec<Door<std::net::TcpListener>>) -> Result<oneshot::Sender<()>, Error> {
+pub(crate) fn start(
+    node: &Arc<Node>,
+    doors: Vec<Listener<std::net::TcpListener>>,
+) -> Result<oneshot::Sender<()>, Error> {
     let (opens, opened) = oneshot::channel();
     if doors.is_empty() {
         return Ok(opens);
     }
     let runtime = Builder::new_current_thread().enable_all().build().map_err(Error::Thread)?;
-    let ours = |Door { listener, by_tls }| TcpListener::from_std(listener).map(|listener| Door { listener, by_tls });
+    let ours =
+        |Listener { listener, by_tls }| TcpListener::from_std(listener).map(|listener| Listener { listener, by_tls });
     let doors = runtime.block_on(async { doors.into_iter().map(ours).collect::<Result<Vec<_>, _>>() });
     let doors = doors.map_err(Error::Thread)?;
     let node = Arc::clone(node);
     let body = move || {
         LocalSet::new().block_on(&runtime, async move {
-            let (commands, turns) = (Commands::start(&node), Turns::default());
+            let (commands, turns) = (Commands::start(&node), ConcurrencyLimit::default());
             let router = router(App { node: Arc::clone(&node), commands, turns: turns.clone() });
             let begins = async {
                 // If it never comes to that, the process ends.
@@ -146,7 +150,12 @@ pub(crate) fn start(node: &Arc<Node>, doors: Vec<Door<std::net::TcpListener>>) -
     Ok(opens)
 }
 
-async fn serve(Door { listener, by_tls }: Door<TcpListener>, router: Router, room: Arc<Semaphore>, node: Arc<Node>) {
+async fn serve(
+    Listener { listener, by_tls }: Listener<TcpListener>,
+    router: Router,
+    room: Arc<Semaphore>,
+    node: Arc<Node>,
+) {
     loop {
         let permit = Arc::clone(&room).acquire_owned().await;
         match listener.accept().await {

@@ -8,6 +8,7 @@ pub mod mailbox;
 mod notify;
 pub(crate) mod publish;
 pub(crate) mod ready;
+pub(crate) mod tasks;
 
 use std::fs::File;
 use std::net::{IpAddr, SocketAddr};
@@ -17,7 +18,7 @@ use std::time::Instant;
 
 use replica::{
     Cluster, ClusterAction, Decisions, Event, Gossip, Incarnation, MergeReport, NodeId, PartitionId, Procedures,
-    Scales, View,
+    ReadBudget, View,
 };
 use tokio::sync::mpsc::UnboundedSender;
 
@@ -47,7 +48,7 @@ use crate::peer::{PeerFrame, Peers};
 use crate::storage::disk::{self, Disk};
 use crate::storage::engine::EngineError;
 use crate::storage::identity::{self, DECISIONS, IDENTITY, Identity, MEMBERS};
-use crate::storage::node_file::{Nameplate, Plate};
+use crate::storage::node_file::{NodeFile, NodeMetadata};
 use crate::storage::scrub::Scrubs;
 use crate::telemetry::latency::Latencies;
 use crate::telemetry::slow_log::SlowLog;
@@ -108,7 +109,7 @@ pub struct Node {
     /// How long commands took.
     pub latencies: Latencies,
     /// What reads hold that wait for other nodes.
-    pub scales: Scales,
+    pub scales: ReadBudget,
     /// The last id it has given to an entry of a stream.
     pub last_given: LastGiven,
     /// Where consumer groups have no late entries.
@@ -142,7 +143,8 @@ pub struct Node {
     /// Per worker, whether too much waits for its disk.
     pub(crate) busy: Vec<AtomicBool>,
     pub(crate) scrubs: Scrubs,
-    pub(crate) nameplate: Option<Nameplate>,
+    pub(crate) tasks: tasks::Tasks,
+    pub(crate) node_file: Option<NodeFile>,
     pub(crate) _lock: Option<File>,
 }
 
@@ -253,7 +255,7 @@ impl Node {
                     self.functions.live_by(&decisions);
                     self.seals.live_by(&decisions);
                     if self.slots.live_by(&decisions)
-                        && let Some(Err(why)) = self.nameplate.as_ref().map(Nameplate::keep_one_slot)
+                        && let Some(Err(why)) = self.node_file.as_ref().map(NodeFile::keep_one_slot)
                     {
                         disk::stop(&EngineError::from(why));
                     }
@@ -281,7 +283,7 @@ impl Node {
         // Under the lock: an older list must not come after a newer one.
         self.cluster(|cluster| self.disk.put_and_wait(MEMBERS, identity::encode(&cluster.view().members)));
         let members = self.view().members.clone();
-        self.keep_plate(|plate| plate.members = Some(members));
+        self.save_metadata(|plate| plate.members = Some(members));
     }
 
     /// Returns when what the cluster has decided is on disk.
@@ -294,8 +296,8 @@ impl Node {
     }
 
     /// Changes what stands about the node outside its records; it is on disk when this returns.
-    pub(crate) fn keep_plate(&self, how: impl FnOnce(&mut Plate)) {
-        let kept = self.nameplate.as_ref().map_or(Ok(()), |nameplate| nameplate.change(how));
+    pub(crate) fn save_metadata(&self, how: impl FnOnce(&mut NodeMetadata)) {
+        let kept = self.node_file.as_ref().map_or(Ok(()), |node_file| node_file.change(how));
         if let Err(why) = kept {
             disk::stop(&EngineError::from(why));
         }
@@ -344,7 +346,7 @@ impl Node {
             incarnation.0
         );
         let next = Identity { incarnation, ..next };
-        self.keep_plate(|plate| plate.identity = next);
+        self.save_metadata(|plate| plate.identity = next);
         self.disk.put_and_wait(IDENTITY, identity::encode(&next));
         self.incarnation.store(incarnation.0, Ordering::SeqCst);
         for worker in 0..self.workers() {

@@ -26,14 +26,14 @@ use tokio::sync::Semaphore;
 use tokio::sync::mpsc::UnboundedSender;
 
 use crate::os::file_limit;
-use crate::peer::after_send::Afterwards;
+use crate::peer::after_send::AfterSend;
 use crate::peer::fault::Faults;
 use crate::peer::frame::{FRAME_BYTES, encode};
 use crate::peer::lane::LaneSender;
 use crate::peer::warnings::Complaints;
 
 pub use counters::Counters;
-pub use credit::Owed;
+pub use credit::CreditGuard;
 pub use frame::PeerFrame;
 pub use handshake::{Hello, Reply, Versions, Welcome};
 pub use lane::Lane;
@@ -41,12 +41,14 @@ pub use replica::Capabilities;
 
 #[doc(hidden)]
 pub use crate::node::faults::set_faults;
+#[doc(hidden)]
+pub use credit::CreditGuard as Owed;
 
 /// What is passed on to another node and is no longer than this arrives in order; beyond it, what was sent later may
 /// overtake it, or it what was sent before.
 pub const IN_ORDER_BYTES: usize = lane::BULK_BYTES / 2;
 
-pub(crate) const GREETING_TIME: Duration = Duration::from_secs(2);
+pub(crate) const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(2);
 pub(crate) const REDIAL_TIME: Duration = Duration::from_millis(200);
 /// How often the same refusal is said.
 pub(crate) const SAY_AGAIN_TIME: Duration = Duration::from_secs(60);
@@ -54,11 +56,11 @@ pub(crate) const SAY_AGAIN_TIME: Duration = Duration::from_secs(60);
 pub(crate) const REFUSED_TIME: Duration = Duration::from_millis(REFUSED_MS);
 
 /// How often both ends of a connection say that they are there.
-const BEAT_TIME: Duration = Duration::from_millis(SILENCE_MS);
+const HEARTBEAT_TIME: Duration = Duration::from_millis(SILENCE_MS);
 /// After so many that did not come a connection is given up: what lies between two nodes may keep it open and pass
 /// nothing on. A node that was only stopped for some seconds keeps its connections.
-const SILENT_BEATS: u32 = 6;
-pub(crate) const SILENT_TIME: Duration = Duration::from_millis(SILENT_BEATS as u64 * SILENCE_MS);
+const MISSED_HEARTBEATS: u32 = 6;
+pub(crate) const SILENT_TIME: Duration = Duration::from_millis(MISSED_HEARTBEATS as u64 * SILENCE_MS);
 /// After how long a silence of its system a peer's connection is given up: one that has lost its power says nothing,
 /// and what was sent to it would be sent again and again, for minutes.
 const VANISHED_TIME: Duration = Duration::from_millis(4 * SILENCE_MS);
@@ -67,7 +69,7 @@ const VANISHED_TIME: Duration = Duration::from_millis(4 * SILENCE_MS);
 pub(crate) fn tune(stream: &TcpStream) -> std::io::Result<()> {
     stream.set_nodelay(true)?;
     let socket = SockRef::from(stream);
-    socket.set_tcp_keepalive(&TcpKeepalive::new().with_time(BEAT_TIME).with_interval(BEAT_TIME))?;
+    socket.set_tcp_keepalive(&TcpKeepalive::new().with_time(HEARTBEAT_TIME).with_interval(HEARTBEAT_TIME))?;
     #[cfg(target_os = "linux")]
     socket.set_tcp_user_timeout(Some(VANISHED_TIME))?;
     Ok(())
@@ -106,7 +108,7 @@ pub struct Peers {
     /// What was refused and dropped.
     pub counters: Counters,
     pub(crate) links: RwLock<BTreeMap<NodeId, Link>>,
-    pub(crate) afterwards: Afterwards,
+    pub(crate) after_send: AfterSend,
     callers: Mutex<Callers>,
     wanted: UnboundedSender<(NodeId, SocketAddr)>,
     pub(crate) faults: RwLock<Faults>,
@@ -129,7 +131,7 @@ impl Peers {
             me,
             counters: Counters::default(),
             links: RwLock::default(),
-            afterwards: Afterwards::default(),
+            after_send: AfterSend::default(),
             callers: Mutex::new(Callers::new(me)),
             wanted,
             faults: RwLock::default(),
@@ -186,7 +188,7 @@ impl Peers {
 
     /// Does something once what was sent so far has left the process, as far as the other ends take it.
     pub(crate) fn after_sending(&self, work: impl FnOnce() + Send + 'static) {
-        self.afterwards.push(work);
+        self.after_send.push(work);
     }
 
     /// Sends a frame whatever faults are in force.

@@ -5,7 +5,7 @@
 
 use causal::{Actor, CausalContext, Dot, DotFun, DoubleSpentDot, Hlc};
 
-use crate::small_map::Few;
+use crate::small_map::SmallMap;
 use crate::{Edit, Error};
 
 /// What a live dot can carry.
@@ -173,7 +173,7 @@ impl<A: Actor, V: Payload<A>> DotStore for DotFun<A, V> {
 /// A store per key. In a state no entry is empty; in a delta an empty entry says "touched, nothing left".
 #[derive(Clone, Debug)]
 pub struct DotMap<K, S> {
-    entries: Few<K, S>,
+    entries: SmallMap<K, S>,
     /// In the delta of an edit: have the keys been asked for?
     is_listed: bool,
 }
@@ -188,7 +188,7 @@ impl<K: Eq, S: Eq> Eq for DotMap<K, S> {}
 
 impl<K, S> Default for DotMap<K, S> {
     fn default() -> Self {
-        Self { entries: Few::default(), is_listed: false }
+        Self { entries: SmallMap::default(), is_listed: false }
     }
 }
 

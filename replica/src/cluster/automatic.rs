@@ -66,7 +66,7 @@ mod tests {
 
     use crate::cluster::Cluster;
     use crate::cluster::interface::ClusterAction;
-    use crate::detector::BEAT_MS;
+    use crate::detector::HEARTBEAT_MS;
     use crate::id::{Incarnation, NodeId, PARTITIONS, PartitionId};
     use crate::layout::{Member, Members, PartitionSet, Presence};
 
@@ -115,7 +115,7 @@ mod tests {
 
         fn beat(&mut self, times: usize) {
             for _ in 0..times {
-                self.now_ms += BEAT_MS;
+                self.now_ms += HEARTBEAT_MS;
                 (0..self.nodes.len()).for_each(|at| self.at(at, Cluster::tick));
             }
         }

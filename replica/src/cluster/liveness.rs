@@ -66,7 +66,7 @@ impl Cluster {
         now_ms.saturating_sub(contact.heard_at_ms) < usual_ms * self.health.stretch_percent() / 100
     }
 
-    /// Every [`BEAT_MS`].
+    /// Every [`HEARTBEAT_MS`].
     pub fn tick(&mut self, now_ms: u64, out: &mut Vec<ClusterAction>) {
         let deaf_ms = self.health.tick(now_ms);
         for contact in self.contacts.values_mut() {

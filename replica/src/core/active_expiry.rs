@@ -10,7 +10,7 @@ use crate::layout::View;
 use crate::message::{Message, Ticket};
 use crate::operation::{Failure, Write};
 use crate::partition::{Moment, Order, Partition, Sweep};
-use crate::quorum::Medium;
+use crate::quorum::AckLevel;
 
 /// How many keys are removed at once.
 const KEYS_AT_ONCE: usize = 32;
@@ -19,14 +19,14 @@ const REST_MS: u64 = 1;
 
 /// The partitions that have such keys.
 #[derive(Debug, Default)]
-pub(super) struct Endings {
+pub(super) struct ActiveExpiry {
     partitions: VecDeque<PartitionId>,
     next_ms: u64,
     /// How many keys this node has removed, and nobody has been told of.
     keys: u64,
 }
 
-impl Endings {
+impl ActiveExpiry {
     pub(super) fn add(&mut self, partition: PartitionId) {
         if !self.partitions.contains(&partition) {
             self.partitions.push_back(partition);
@@ -46,11 +46,13 @@ impl Endings {
 impl Core {
     /// Removes a few keys that have ended, of the partition whose turn it is.
     pub(super) fn end_some(&mut self, step: &mut Step<'_>) {
-        if self.endings.next_ms().is_none_or(|next_ms| next_ms > step.now.mono_ms) {
+        if self.active_expiry.next_ms().is_none_or(|next_ms| next_ms > step.now.mono_ms) {
             return;
         }
-        let (Some(view), Some(partition)) = (self.view.clone(), self.endings.partitions.pop_front()) else { return };
-        self.endings.next_ms = step.now.mono_ms + REST_MS;
+        let (Some(view), Some(partition)) = (self.view.clone(), self.active_expiry.partitions.pop_front()) else {
+            return;
+        };
+        self.active_expiry.next_ms = step.now.mono_ms + REST_MS;
         // Not apart: the event may just have written one of these keys anew.
         self.end_keys(step, &view, partition);
     }
@@ -98,7 +100,7 @@ impl Core {
         let slot =
             self.partitions[usize::from(partition.number())].as_ref().filter(|slot| slot.may_end(step.now.wall_ms));
         if slot.is_some_and(|slot| self.due_sweep(view, slot, step.now.wall_ms).is_some()) {
-            self.endings.add(partition);
+            self.active_expiry.add(partition);
         }
     }
 
@@ -129,12 +131,12 @@ impl Core {
         });
         match ended {
             Ok((changes, keys, has_more)) => {
-                self.endings.keys += keys;
+                self.active_expiry.keys += keys;
                 if has_more {
-                    self.endings.add(partition);
+                    self.active_expiry.add(partition);
                 }
                 for node in others.into_iter().filter(|_| !changes.is_empty()) {
-                    let delta = Message::Delta(Ticket::NOBODY, partition, Medium::Memory, changes.clone());
+                    let delta = Message::Delta(Ticket::NOBODY, partition, AckLevel::Memory, changes.clone());
                     step.out.push(Action::Send(node, delta));
                 }
             }

@@ -44,7 +44,7 @@ impl Core {
             after_ms => Incarnation::by(step.now.wall_ms.saturating_sub(after_ms)),
         };
         if view.coordinator(partition) == Some(me) && slot.may_end(step.now.wall_ms) {
-            self.endings.add(partition);
+            self.active_expiry.add(partition);
         }
         let Some(slot) = self.partitions[usize::from(number)].as_mut() else { return };
         let formers = if owner { self.formers.of(partition).clone() } else { BTreeSet::new() };
@@ -208,7 +208,7 @@ impl Core {
     pub(super) fn on_pull(&mut self, step: &mut Step<'_>, from: NodeId, partition: PartitionId, clock: &Context) {
         let Some(view) = self.view.clone() else { return };
         let (now_ms, asked) = (step.now.mono_ms, Asked::Missing(clock.clone()));
-        if self.on_the_way.has(from, partition, &asked, now_ms) {
+        if self.in_flight.has(from, partition, &asked, now_ms) {
             return;
         }
         let backlog = self
@@ -220,7 +220,7 @@ impl Core {
             Some((Backlog::None, ..)) => self.tell(step, &view, partition, from, false),
             Some((Backlog::Stream, ..)) => step.out.push(Action::Send(from, Message::MustStream(partition))),
             Some((Backlog::Keys(keys, more), own, residual)) => {
-                self.on_the_way.note(from, partition, asked, now_ms);
+                self.in_flight.note(from, partition, asked, now_ms);
                 let missing = Message::Missing(
                     partition,
                     Box::new(MissingKeys { keys, clock: own, residual, more, asked_with: clock.clone() }),

@@ -14,14 +14,14 @@ use std::sync::Arc;
 
 use crate::core::coordinate::read::Reading;
 use crate::core::durability::Until;
-use crate::core::read_budget::Weight;
+use crate::core::read_budget::Reservation;
 use crate::core::{Core, Durability, Origin, Step};
 use crate::id::{NodeId, PartitionId};
 use crate::layout::View;
 use crate::message::Ticket;
-use crate::operation::{Answer, Failure, Operation, OwnerReport, PeerEntropy, Request, Tells, Written};
+use crate::operation::{Answer, Exposure, Failure, Operation, OwnerReport, PeerEntropy, Request, Written};
 use crate::partition::{Partition, Peer};
-use crate::quorum::{Holder, Medium, Need, Nodes, Part, QuorumKind, Receipt, Verdict};
+use crate::quorum::{AckLevel, Holder, Need, Nodes, Part, QuorumKind, Receipt, Verdict};
 
 pub use hedge::HedgeCount;
 pub(super) use hedge::Hedges;
@@ -41,13 +41,13 @@ pub(super) struct Pending {
     barren: Vec<NodeId>,
     what: Awaited,
     /// Those that hold a write and are still being filled.
-    being_filled: Vec<(NodeId, Medium)>,
+    being_filled: Vec<(NodeId, AckLevel)>,
     /// The decisions on who owns what under which it goes on, and who has said to hold it under others.
     placement: u64,
-    elsewhere: Vec<(NodeId, u64, Medium)>,
+    elsewhere: Vec<(NodeId, u64, AckLevel)>,
     /// What it holds, if it reads.
     #[expect(dead_code, reason = "it weighs until it is dropped")]
-    weight: Option<Weight>,
+    weight: Option<Reservation>,
 }
 
 #[derive(Debug)]
@@ -80,7 +80,7 @@ struct Task {
     need: Need,
     timeout_ms: u64,
     keeps_session: bool,
-    tells: Tells,
+    tells: Exposure,
     /// Of a request that another node has passed on: what that one does of it itself.
     shared: Option<(NodeId, Share)>,
     placement: u64,
@@ -165,7 +165,7 @@ impl Core {
             let answered = candidates.into_iter().filter(|node| replicas.serving.contains(node)).collect();
             return step.out.push(origin.fail(self.no_quorum(partition, need, answered, false)));
         }
-        if tells == Tells::Events
+        if tells == Exposure::Events
             && let Some(slot) = self.partitions[usize::from(partition.number())].as_ref()
         {
             slot.show();
@@ -183,8 +183,8 @@ impl Core {
                     self.fail_here(step, origin, request, failure);
                 }
             }
-            Operation::Explain => self.coordinate_explain(step, task, request.key, Medium::Memory),
-            Operation::ExplainStored => self.coordinate_explain(step, task, request.key, Medium::Disk),
+            Operation::Explain => self.coordinate_explain(step, task, request.key, AckLevel::Memory),
+            Operation::ExplainStored => self.coordinate_explain(step, task, request.key, AckLevel::Disk),
             Operation::Scan { from, count_keys, conflicts_only } => {
                 let now_ms = step.now.wall_ms;
                 let page =
@@ -292,7 +292,7 @@ impl Core {
     }
 
     /// A node has done its part of a request.
-    fn took_part(&mut self, step: &mut Step<'_>, node: NodeId, ticket: Ticket, medium: Medium) {
+    fn took_part(&mut self, step: &mut Step<'_>, node: NodeId, ticket: Ticket, medium: AckLevel) {
         let Some(partition) = self.pending.get(&ticket).map(|pending| pending.partition) else { return };
         // One that is being filled is told of every write, and counts as one to come; for an owner only as long as it
         // stands in for it.

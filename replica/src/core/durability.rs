@@ -1,10 +1,10 @@
 //! Holds answers and acknowledgements back until their batch is as durable as promised.
 
-use crate::core::{Action, Core, Durability, Step, Weight};
+use crate::core::{Action, Core, Durability, Reservation, Step};
 use crate::id::PartitionId;
 use crate::message::Ticket;
 use crate::operation::OwnerReport;
-use crate::quorum::Medium;
+use crate::quorum::AckLevel;
 use crate::store::BatchSeq;
 
 /// What waits for a batch to be flushed.
@@ -12,9 +12,9 @@ use crate::store::BatchSeq;
 #[expect(clippy::large_enum_variant, reason = "moved once into its queue and once out; a box would cost more")]
 pub(super) enum Held {
     /// An action, with the weight of the answer that it carries.
-    Action(Action, #[expect(dead_code, reason = "it weighs until it is dropped")] Option<Weight>),
+    Action(Action, #[expect(dead_code, reason = "it weighs until it is dropped")] Option<Reservation>),
     /// This node holds the write, too.
-    OwnWrite(Ticket, Medium),
+    OwnWrite(Ticket, AckLevel),
     /// Where this node stands itself.
     OwnReport(Ticket, Box<OwnerReport>),
 }
@@ -75,22 +75,22 @@ impl Core {
     }
 
     /// What a promise to hold something is worth here, if it is asked to be there.
-    pub(super) fn promised(&self, asked: Medium) -> Medium {
+    pub(super) fn promised(&self, asked: AckLevel) -> AckLevel {
         match self.settings.durability {
-            Durability::Flushed => Medium::Disk,
+            Durability::Flushed => AckLevel::Disk,
             Durability::Applied => asked,
-            Durability::Volatile => Medium::Memory,
+            Durability::Volatile => AckLevel::Memory,
         }
     }
 
     /// What is there of a key, so far as it is in this medium.
-    pub(super) fn told_of(&self, report: OwnerReport, medium: Medium) -> OwnerReport {
-        let is_there = medium == Medium::Memory || self.settings.durability != Durability::Volatile;
+    pub(super) fn told_of(&self, report: OwnerReport, medium: AckLevel) -> OwnerReport {
+        let is_there = medium == AckLevel::Memory || self.settings.durability != Durability::Volatile;
         if is_there { report } else { OwnerReport::default() }
     }
 
     /// When this node may say that it holds a batch there.
-    pub(super) fn held_until(&self, medium: Medium, seq: BatchSeq) -> Until {
-        if medium == Medium::Disk { Until::OnDisk(seq) } else { Until::Promised(seq) }
+    pub(super) fn held_until(&self, medium: AckLevel, seq: BatchSeq) -> Until {
+        if medium == AckLevel::Disk { Until::OnDisk(seq) } else { Until::Promised(seq) }
     }
 }

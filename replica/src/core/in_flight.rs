@@ -22,9 +22,9 @@ pub(super) enum Asked {
 
 /// The last answers, and when they were sent: of each node and partition one.
 #[derive(Debug, Default)]
-pub(super) struct OnTheWay(BTreeMap<(NodeId, PartitionId), (Asked, u64)>);
+pub(super) struct InFlight(BTreeMap<(NodeId, PartitionId), (Asked, u64)>);
 
-impl OnTheWay {
+impl InFlight {
     /// Is the answer to this question on its way? Who asks another one has got it, or does not want it any more.
     pub(super) fn has(&mut self, to: NodeId, partition: PartitionId, asked: &Asked, now_ms: u64) -> bool {
         let patience_ms = if matches!(asked, Asked::Range(_)) { RANGE_MS } else { ANSWER_MS };

@@ -39,7 +39,7 @@ pub enum Durability {
 /// does ([`Write::may_be_repeated`](crate::Write::may_be_repeated),
 /// [`Procedures::may_be_repeated`](crate::Procedures::may_be_repeated)).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Repeats {
+pub enum RetryPolicy {
     /// It fails, and may take effect.
     Never,
     /// If that node's process has ended ([`Event::Ended`]), and the write is of less than 32 KiB. Where a shell sends what
@@ -52,7 +52,7 @@ pub enum Repeats {
 
 /// What a node keeps for owners that do not answer.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Standing {
+pub struct HintStats {
     /// How much that is, about.
     pub bytes: u64,
     /// How many writes it did not take, as it keeps as much as it may.
@@ -67,7 +67,7 @@ pub struct Settings {
     /// After how long a request fails for want of owners.
     pub timeout_ms: u64,
     /// When a write is passed on once more.
-    pub repeats_writes: Repeats,
+    pub repeats_writes: RetryPolicy,
     /// About how much one anti-entropy answer carries; a single cell is never cut.
     pub answer_bytes: usize,
     /// How much the siblings of a cell may come to, together: each owner's must fit one message with those of the
@@ -106,7 +106,7 @@ impl Default for Settings {
         Self {
             durability: Durability::Flushed,
             timeout_ms: 2_000,
-            repeats_writes: Repeats::IfEnded,
+            repeats_writes: RetryPolicy::IfEnded,
             answer_bytes: 256 * 1024,
             cell_bytes: 48 * 1024 * 1024,
             state_bytes: 32 * 1024 * 1024,

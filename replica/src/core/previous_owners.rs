@@ -109,13 +109,13 @@ fn owners_unseen(before: &View, view: &View) -> BTreeSet<NodeId> {
 static NOBODY: BTreeSet<NodeId> = BTreeSet::new();
 
 #[derive(Debug, Default)]
-pub(super) struct Formers {
+pub(super) struct PreviousOwners {
     nodes: BTreeMap<PartitionId, BTreeSet<NodeId>>,
     /// Until the first picture: by which placement those on disk were noted.
     loaded: BTreeMap<PartitionId, u64>,
 }
 
-impl Formers {
+impl PreviousOwners {
     /// Takes the record of a partition. That of an earlier release names no placement.
     pub(super) fn load(&mut self, partition: PartitionId, kept: &[u8]) -> Result<(), StoreError> {
         self.set(partition, record::decode(kept)?);

@@ -13,9 +13,9 @@ const WEIGHED_FROM_BYTES: usize = 4 * 1024;
 
 /// What the reads hold together that wait for other nodes: those of one core, or of all that share these scales.
 #[derive(Clone, Debug, Default)]
-pub struct Scales(Arc<AtomicUsize>);
+pub struct ReadBudget(Arc<AtomicUsize>);
 
-impl Scales {
+impl ReadBudget {
     /// About how many bytes of values that is. A read that is answered at once holds none: whoever has many to begin
     /// looks at this in between.
     #[must_use]
@@ -25,12 +25,12 @@ impl Scales {
 
     /// Counts the values of an answer, as long as it is on its way to whoever has asked.
     #[must_use]
-    pub fn weigh_answer(&self, answer: &Answer) -> Weight {
+    pub fn weigh_answer(&self, answer: &Answer) -> Reservation {
         self.weigh(answer.size_bytes())
     }
 
     /// Counts the answer that an action carries, while the action waits for a flush.
-    pub(in crate::core) fn weigh_action(&self, action: &Action) -> Option<Weight> {
+    pub(in crate::core) fn weigh_action(&self, action: &Action) -> Option<Reservation> {
         match action {
             Action::Answer(_, answer) | Action::Send(_, Message::Forwarded(_, _, answer)) => {
                 self.weigh_if_large(answer.size_bytes())
@@ -39,24 +39,24 @@ impl Scales {
         }
     }
 
-    pub(crate) fn weigh_if_large(&self, bytes: usize) -> Option<Weight> {
+    pub(crate) fn weigh_if_large(&self, bytes: usize) -> Option<Reservation> {
         (bytes >= WEIGHED_FROM_BYTES).then(|| self.weigh(bytes))
     }
 
-    pub(crate) fn weigh(&self, bytes: usize) -> Weight {
+    pub(crate) fn weigh(&self, bytes: usize) -> Reservation {
         self.0.fetch_add(bytes, Ordering::Relaxed);
-        Weight { scales: self.clone(), bytes }
+        Reservation { scales: self.clone(), bytes }
     }
 }
 
-/// What a read holds on the [`Scales`], until this is dropped.
+/// What a read holds on the [`ReadBudget`], until this is dropped.
 #[derive(Debug)]
-pub struct Weight {
-    scales: Scales,
+pub struct Reservation {
+    scales: ReadBudget,
     bytes: usize,
 }
 
-impl Drop for Weight {
+impl Drop for Reservation {
     fn drop(&mut self) {
         self.scales.0.fetch_sub(self.bytes, Ordering::Relaxed);
     }

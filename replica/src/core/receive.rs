@@ -5,7 +5,7 @@ use crate::core::{Action, Core, MergeReport, Step};
 use crate::id::NodeId;
 use crate::message::{Horizon, Message};
 use crate::partition::Joined;
-use crate::quorum::{Medium, Part};
+use crate::quorum::{AckLevel, Part};
 
 impl Core {
     pub(super) fn on_peer(&mut self, step: &mut Step<'_>, from: NodeId, message: Message) {
@@ -69,10 +69,10 @@ impl Core {
             }
             Message::FetchedNothing(ticket, _) => self.on_nothing(step, from, ticket),
             Message::Inspect(ticket, partition, key) => {
-                self.on_inspect(step, (from, ticket), partition, &key.0, Medium::Memory);
+                self.on_inspect(step, (from, ticket), partition, &key.0, AckLevel::Memory);
             }
             Message::InspectStored(ticket, partition, key) => {
-                self.on_inspect(step, (from, ticket), partition, &key.0, Medium::Disk);
+                self.on_inspect(step, (from, ticket), partition, &key.0, AckLevel::Disk);
             }
             Message::Inspected(ticket, _, report) => self.on_inspected(step, from, ticket, *report),
             Message::Clock(partition, note, clock) => self.on_clock(step, from, partition, note, clock),

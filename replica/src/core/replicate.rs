@@ -5,7 +5,7 @@ use crate::core::{Action, Core, Step};
 use crate::id::{NodeId, PartitionId};
 use crate::message::{Change, Message, Ticket};
 use crate::operation::Read;
-use crate::quorum::Medium;
+use crate::quorum::AckLevel;
 
 impl Core {
     /// Takes events that a node has sent, and tells the one that counts who holds them.
@@ -15,7 +15,7 @@ impl Core {
         (from, counting): (NodeId, NodeId),
         ticket: Ticket,
         partition: PartitionId,
-        medium: Medium,
+        medium: AckLevel,
         changes: &[Change],
     ) {
         // What an earlier run of a node wrote last is taken from those that hold it: by then it can be closed.
@@ -54,7 +54,7 @@ impl Core {
         counting: NodeId,
         ticket: Ticket,
         partition: PartitionId,
-        asked: Medium,
+        asked: AckLevel,
     ) {
         if ticket == Ticket::NOBODY {
             return;
@@ -121,14 +121,14 @@ impl Core {
         (from, ticket): (NodeId, Ticket),
         partition: PartitionId,
         key: &[u8],
-        medium: Medium,
+        medium: AckLevel,
     ) {
         if let Some(report) = self.quietly(step, partition, |p, txn| p.explain(txn, key)) {
             let report = Box::new(self.told_of(report, medium));
             let said = Action::Send(from, Message::Inspected(ticket, partition, report));
             match medium {
-                Medium::Memory => step.out.push(said),
-                Medium::Disk => self.release(step, Until::OnDisk(self.batch_of(partition)), said),
+                AckLevel::Memory => step.out.push(said),
+                AckLevel::Disk => self.release(step, Until::OnDisk(self.batch_of(partition)), said),
             }
         }
     }

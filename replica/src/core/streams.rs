@@ -63,7 +63,7 @@ impl Core {
     }
 
     pub(super) fn on_stream(&mut self, step: &mut Step<'_>, to: NodeId, partition: PartitionId, after: Option<Cursor>) {
-        if self.on_the_way.has(to, partition, &Asked::Range(after.clone()), step.now.mono_ms) {
+        if self.in_flight.has(to, partition, &Asked::Range(after.clone()), step.now.mono_ms) {
             return;
         }
         self.streams.ask(Waiting { to, partition, after });
@@ -84,7 +84,7 @@ impl Core {
                 continue;
             };
             let asked = Asked::Range(range.after.clone());
-            self.on_the_way.note(to, partition, asked, step.now.mono_ms);
+            self.in_flight.note(to, partition, asked, step.now.mono_ms);
             self.streams.has_sent = true;
             let took_us = (bytes as u64).saturating_mul(1_000_000) / self.settings.stream_bytes_per_s.max(1);
             let took_us = took_us.min(RANGE_US);

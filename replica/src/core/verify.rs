@@ -14,7 +14,7 @@ use crate::id::{NodeId, PARTITIONS, PartitionId};
 use crate::message::{Compared, Comparison, KeyState, Message, Ticket};
 use crate::operation::ByteString;
 use crate::partition::{NO_QUESTION, Partition};
-use crate::quorum::Medium;
+use crate::quorum::AckLevel;
 
 /// How often a difference must have been seen before something is done about it.
 const SUSPICIONS: u32 = 3;
@@ -286,7 +286,7 @@ impl Core {
         self.report(step, from, joined);
         let others: Vec<NodeId> = self.view.iter().flat_map(|view| view.replicas(partition).all()).collect();
         for node in others.into_iter().filter(|node| *node != self.me.node && !changes.is_empty()) {
-            let delta = Message::Delta(Ticket::NOBODY, partition, Medium::Memory, changes.clone());
+            let delta = Message::Delta(Ticket::NOBODY, partition, AckLevel::Memory, changes.clone());
             step.out.push(Action::Send(node, delta));
         }
     }

@@ -42,7 +42,7 @@ impl Core {
         let before = self.view.replace(Arc::clone(&view));
         let turned = before.as_ref().map(|before| &before.alive ^ &view.alive).unwrap_or_default();
         self.note_formers(step, before.as_deref(), &view);
-        self.on_the_way.keep(|node| view.alive.contains(node));
+        self.in_flight.keep(|node| view.alive.contains(node));
         let has_skipped = before.as_ref().is_some_and(|it| view.members.layouts.skip_some_of(&it.members.layouts));
         for partition in self.share().collect::<Vec<_>>() {
             let (were, replicas) = (before.as_ref().map(|before| before.replicas(partition)), view.replicas(partition));

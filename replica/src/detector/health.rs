@@ -4,10 +4,10 @@
 //! Its own ticks tell: one that comes late says that this node did not listen meanwhile. What it did not hear then is
 //! nobody's silence, and for a while afterwards it waits longer before it doubts anybody.
 
-use crate::detector::{BEAT_MS, MAX_STRETCH_PERCENT};
+use crate::detector::{HEARTBEAT_MS, MAX_STRETCH_PERCENT};
 
 /// A tick that comes so late says that this node did not listen.
-const LATE_MS: u64 = BEAT_MS;
+const LATE_MS: u64 = HEARTBEAT_MS;
 /// What each missed beat adds to the patience, and each one that comes in time takes away again.
 const STRETCH_PERCENT: u64 = 25;
 
@@ -25,11 +25,11 @@ impl Health {
 
     /// Notes a tick; says for how long this node did not listen before it.
     pub(crate) fn tick(&mut self, now_ms: u64) -> u64 {
-        let due_ms = self.ticked_at_ms.map_or(now_ms, |at_ms| at_ms + BEAT_MS);
+        let due_ms = self.ticked_at_ms.map_or(now_ms, |at_ms| at_ms + HEARTBEAT_MS);
         self.ticked_at_ms = Some(now_ms);
         let late_ms = now_ms.saturating_sub(due_ms);
         if late_ms >= LATE_MS {
-            let missed = late_ms / BEAT_MS;
+            let missed = late_ms / HEARTBEAT_MS;
             self.stretch_percent = (self.stretch_percent + missed * STRETCH_PERCENT).min(MAX_STRETCH_PERCENT);
             return late_ms;
         }
@@ -39,7 +39,7 @@ impl Health {
 
     /// Has it run late of late, so that others may have missed it?
     pub(crate) fn is_bad(&self, now_ms: u64) -> bool {
-        self.stretch_percent > 100 || self.ticked_at_ms.is_some_and(|at_ms| now_ms >= at_ms + BEAT_MS + LATE_MS)
+        self.stretch_percent > 100 || self.ticked_at_ms.is_some_and(|at_ms| now_ms >= at_ms + HEARTBEAT_MS + LATE_MS)
     }
 
     /// So much of the usual time everything takes.
@@ -51,18 +51,21 @@ impl Health {
 #[cfg(test)]
 mod tests {
     use super::Health;
-    use crate::detector::BEAT_MS;
+    use crate::detector::HEARTBEAT_MS;
     use crate::detector::MAX_STRETCH_PERCENT;
 
     #[test]
     fn who_was_late_is_patient_for_a_while() {
         let mut health = Health::new();
-        assert_eq!((health.tick(0), health.tick(BEAT_MS), health.stretch_percent()), (0, 0, 100));
-        assert!(!health.is_bad(BEAT_MS * 2) && health.is_bad(BEAT_MS * 3));
-        assert_eq!((health.tick(BEAT_MS * 4), health.stretch_percent()), (BEAT_MS * 2, 150));
-        assert_eq!((health.tick(BEAT_MS * 1_000), health.stretch_percent()), (BEAT_MS * 995, MAX_STRETCH_PERCENT));
-        assert!(health.is_bad(BEAT_MS * 1_000));
-        assert!((1_001..1_020).all(|beat| health.tick(BEAT_MS * beat) == 0));
-        assert!(health.stretch_percent() == 100 && !health.is_bad(BEAT_MS * 1_020));
+        assert_eq!((health.tick(0), health.tick(HEARTBEAT_MS), health.stretch_percent()), (0, 0, 100));
+        assert!(!health.is_bad(HEARTBEAT_MS * 2) && health.is_bad(HEARTBEAT_MS * 3));
+        assert_eq!((health.tick(HEARTBEAT_MS * 4), health.stretch_percent()), (HEARTBEAT_MS * 2, 150));
+        assert_eq!(
+            (health.tick(HEARTBEAT_MS * 1_000), health.stretch_percent()),
+            (HEARTBEAT_MS * 995, MAX_STRETCH_PERCENT)
+        );
+        assert!(health.is_bad(HEARTBEAT_MS * 1_000));
+        assert!((1_001..1_020).all(|beat| health.tick(HEARTBEAT_MS * beat) == 0));
+        assert!(health.stretch_percent() == 100 && !health.is_bad(HEARTBEAT_MS * 1_020));
     }
 }

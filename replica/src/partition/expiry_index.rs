@@ -70,7 +70,7 @@ impl Partition {
         count: usize,
     ) -> Result<(Due, Option<u64>), StoreError> {
         let (mut listed, mut next, from) = (Vec::new(), Ok(None), record::ending(self.id, from_ms, b""));
-        txn.scan(&record::endings(self.id), &from, &mut |path, _| match record::ending_in(path) {
+        txn.scan(&record::expiry_index(self.id), &from, &mut |path, _| match record::ending_in(path) {
             Ok((at_ms, key)) if at_ms <= to_ms && listed.len() < count => {
                 listed.push((at_ms, key.to_vec()));
                 ControlFlow::Continue(())

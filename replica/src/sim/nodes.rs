@@ -6,8 +6,8 @@ use crate::sim::copies::REDIAL_MS;
 use crate::sim::network::Packet;
 use crate::sim::{MANY_EVENTS, Node, START_WALL_MS, Sabotage, What, World, member, partition};
 use crate::{
-    Action, Actor, BEAT_MS, Callers, Cluster, ClusterAction, Contents, Context, Core, DEFAULT_REPLICAS, Durability,
-    Event, Incarnation, Member, Message, Now, Operation, PartitionId, PartitionSet, Presence, Request, Settings,
+    Action, Actor, Callers, Cluster, ClusterAction, Contents, Context, Core, DEFAULT_REPLICAS, Durability, Event,
+    HEARTBEAT_MS, Incarnation, Member, Message, Now, Operation, PartitionId, PartitionSet, Presence, Request, Settings,
     TICK_MS,
 };
 
@@ -77,7 +77,7 @@ impl World<'_> {
         node.callers = Callers::new(node.id);
         let life = node.life;
         self.mints(n);
-        let (tick, beat) = (self.dice.between(1, TICK_MS), self.dice.between(1, BEAT_MS));
+        let (tick, beat) = (self.dice.between(1, TICK_MS), self.dice.between(1, HEARTBEAT_MS));
         self.at(self.now_ms + tick, What::Tick { node: n, life });
         self.at(self.now_ms + beat, What::Beat { node: n, life });
         if looks_for_others {

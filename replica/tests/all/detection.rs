@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use replica::{BEAT_MS, Cluster, ClusterAction, Gossip, Incarnation, Member, Members, NodeId, PartitionSet};
+use replica::{Cluster, ClusterAction, Gossip, HEARTBEAT_MS, Incarnation, Member, Members, NodeId, PartitionSet};
 
 const NODES: usize = 5;
 const LOSS_PERCENT: u64 = 10;
@@ -40,7 +40,7 @@ impl Network {
         let (events, dice) = (BTreeMap::new(), fastrand::Rng::with_seed(seed));
         let mut network = Self { clusters, events, dice, next: 0, stopped_until_ms: [0; NODES] };
         for n in 0..NODES {
-            let at_ms = network.dice.u64(0..BEAT_MS);
+            let at_ms = network.dice.u64(0..HEARTBEAT_MS);
             network.schedule(at_ms, n, What::Tick);
             let mut actions = Vec::new();
             network.clusters[n].start(&mut actions);
@@ -82,7 +82,7 @@ impl Network {
         match what {
             What::Tick => {
                 self.clusters[node].tick(now_ms, &mut actions);
-                self.schedule(now_ms + BEAT_MS, node, What::Tick);
+                self.schedule(now_ms + HEARTBEAT_MS, node, What::Tick);
             }
             What::Arrives(from, gossip) => self.clusters[node].receive(from, gossip, now_ms, &mut actions),
         }

@@ -8,10 +8,10 @@ use std::sync::Arc;
 
 use crdt::{Content, Hlc, reading};
 use replica::{
-    Action, Actor, Answer, CellId, CellState, Change, ClockNote, ClusterId, Contents, Context, Core, Dot, Entry, Event,
-    Failure, Incarnation, KeyState, MAX_RUN_EVENTS, Medium, Member, Members, MemoryStore, Message, MissingKeys, NodeId,
-    Now, Observed, Operation, PartitionId, PartitionSet, Place, Read, Request, Seen, Settings, StreamedRange, TICK_MS,
-    Ticket, View, Write,
+    AckLevel, Action, Actor, Answer, CellId, CellState, Change, ClockNote, ClusterId, Contents, Context, Core, Dot,
+    Entry, Event, Failure, Incarnation, KeyState, MAX_RUN_EVENTS, Member, Members, MemoryStore, Message, MissingKeys,
+    NodeId, Now, Observed, Operation, PartitionId, PartitionSet, Place, Read, Request, Seen, Settings, StreamedRange,
+    TICK_MS, Ticket, View, Write,
 };
 
 fn node(n: u128) -> NodeId {
@@ -83,7 +83,7 @@ impl Replica {
     }
 
     fn receive_delta(&mut self, change: Change) {
-        self.receive(change.dot.actor.node, Message::Delta(Ticket(1), partition(), Medium::Memory, vec![change]));
+        self.receive(change.dot.actor.node, Message::Delta(Ticket(1), partition(), AckLevel::Memory, vec![change]));
     }
 
     fn contents(&self) -> Contents {
@@ -260,7 +260,7 @@ fn a_node_that_hears_of_its_own_unknown_writes_mints_nothing_until_it_is_reborn(
     let note = ClockNote { ask: false, counts_you: true, retired: None, placement: 0, serves: true };
     let news = [
         Message::Clock(partition(), note, [dot(1, 7)].into_iter().collect()),
-        Message::Delta(Ticket(1), partition(), Medium::Memory, vec![set("k", dot(1, 7), &[])]),
+        Message::Delta(Ticket(1), partition(), AckLevel::Memory, vec![set("k", dot(1, 7), &[])]),
     ];
     for message in news {
         let mut copy = Replica::new(1, &all, &all, 100_000);
@@ -321,7 +321,7 @@ fn no_message_speaks_of_events_that_its_receiver_has_not_made() {
         }),
         ..set("k", theirs, &[])
     };
-    let delta = |change| Message::Delta(Ticket(1), partition(), Medium::Memory, vec![change]);
+    let delta = |change| Message::Delta(Ticket(1), partition(), AckLevel::Memory, vec![change]);
     let lies = [
         delta(set("k", theirs, &[to_come])),
         delta(reset),
@@ -357,7 +357,7 @@ fn events_that_cannot_be_are_refused_and_nothing_is_changed() {
         let mut change = set("k", dot(3, 1), &[]);
         change.dot.counter = counter;
         let (now, mut out) = (Now { mono_ms: 0, wall_ms: 1 }, Vec::new());
-        let delta = Message::Delta(Ticket(1), partition(), Medium::Memory, vec![change]);
+        let delta = Message::Delta(Ticket(1), partition(), AckLevel::Memory, vec![change]);
         replica.core.handle(now, Event::Peer(node(3), delta), &replica.store, &mut out);
         assert!(matches!(&out[..], [Action::Alarm(_)]), "{out:?}");
     }
@@ -468,7 +468,7 @@ fn an_owner_being_filled_does_not_count_before_it_has_caught_up() {
         assert!(!says(Event::Peer(node(n), Message::Clock(partition(), note, clock.clone()))));
     }
     assert!((0..20).all(|_| !says(Event::Tick)));
-    let delta = Message::Delta(Ticket(1), partition(), Medium::Memory, vec![set("k", dot(1, 1), &[])]);
+    let delta = Message::Delta(Ticket(1), partition(), AckLevel::Memory, vec![set("k", dot(1, 1), &[])]);
     says(Event::Peer(node(1), delta));
     // The second batch takes the event out of the log: everybody has it.
     assert!((0..20).any(|_| says(Event::Tick) || says(Event::Flushed(replica::BatchSeq(2)))));
@@ -508,7 +508,7 @@ fn who_tells_of_writes_far_in_the_future_is_named_once_a_minute() {
     let mut said = |mono_ms, counter, dated_ms| {
         let mut change = set("k", dot(2, counter), &[]);
         change.entry.iter_mut().for_each(|entry| entry.at = Hlc(0).next(dated_ms));
-        let delta = Message::Delta(Ticket(1), partition(), Medium::Memory, vec![change]);
+        let delta = Message::Delta(Ticket(1), partition(), AckLevel::Memory, vec![change]);
         let (now, mut out) = (Now { mono_ms, wall_ms: 1_000 }, Vec::new());
         replica.core.handle(now, Event::Peer(node(2), delta), &replica.store, &mut out);
         out.into_iter().filter(|action| matches!(action, Action::ClockAhead(..))).collect::<Vec<_>>()

@@ -26,7 +26,7 @@ const LATE: Duration = Duration::from_millis(10);
 
 /// The commands under way.
 #[derive(Debug, Default)]
-pub struct Crowd {
+pub struct Admission {
     under_way: Cell<usize>,
     bytes: Cell<usize>,
     waiting: Cell<usize>,
@@ -37,7 +37,7 @@ pub struct Crowd {
     on_time: Cell<Option<Instant>>,
 }
 
-impl Crowd {
+impl Admission {
     /// A command has asked replicas, and had their answers after so long.
     pub fn note(&self, took: Duration) {
         self.usual.set((self.usual.get() * 15 + took) / 16);
@@ -101,7 +101,7 @@ impl Crowd {
 
 /// The turn of one command.
 #[derive(Debug)]
-pub struct Turn(Rc<Crowd>);
+pub struct Turn(Rc<Admission>);
 
 impl Drop for Turn {
     fn drop(&mut self) {
@@ -113,7 +113,7 @@ impl Drop for Turn {
 impl Turn {
     /// Whose turn it is among.
     #[must_use]
-    pub fn crowd(&self) -> &Crowd {
+    pub fn crowd(&self) -> &Admission {
         &self.0
     }
 }
@@ -141,7 +141,7 @@ mod tests {
     #[test]
     fn while_large_values_wait_nothing_begins() {
         let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
-        let crowd = Crowd::default();
+        let crowd = Admission::default();
         crowd.holds(HELD_BYTES);
         assert!(!crowd.has_room(0));
         runtime.block_on(async {
@@ -156,7 +156,7 @@ mod tests {
     #[test]
     fn who_comes_when_it_is_full_goes_on_when_another_has_ended() {
         let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
-        let crowd = Rc::new(Crowd::default());
+        let crowd = Rc::new(Admission::default());
         let mut turns: Vec<Turn> = std::iter::from_fn(|| crowd.has_room(0).then(|| crowd.enter())).collect();
         assert_eq!(turns.len(), COMMANDS);
         // The first of the two begins nothing.

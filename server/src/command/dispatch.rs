@@ -27,7 +27,7 @@ use crate::telemetry::latency::Family;
 pub(crate) fn install() {
     static INSTALLED: Once = Once::new();
     INSTALLED.call_once(|| {
-        registry::fill(table::all().collect(), Reentry { run_inner: run_unseen, start, execute: carry_out });
+        registry::fill(table::all().collect(), Reentry { run_inner: run_inner, start, execute: execute });
         table::acl_catalog().install();
     });
 }
@@ -44,11 +44,11 @@ pub fn run(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -
     if node.monitors.are_there() {
         monitoring::show(arguments, session, node);
     }
-    run_unseen(arguments, session, node)
+    run_inner(arguments, session, node)
 }
 
 /// The same, of a command that is part of one.
-pub(super) fn run_unseen(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
+pub(super) fn run_inner(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
     node.stats.command();
     session.family = Family::NONE;
     if is_http(arguments.get(0)) {
@@ -105,7 +105,7 @@ pub(super) fn start(command: &Command, arguments: &Arguments<'_>, session: &mut 
         let lines = [format!("{} subcommand ..", command.name), command.summary.to_owned()];
         return Reply::array(lines).into();
     }
-    match command.here {
+    match command.on_connection {
         Some(run) => run(arguments, session, node),
         None => call(arguments, session, node),
     }
@@ -117,11 +117,7 @@ pub(super) fn start(command: &Command, arguments: &Arguments<'_>, session: &mut 
 ///
 /// # Errors
 /// The store failed, the call is over its memory limit, or a script was stopped: nothing of the batch may stay.
-pub(crate) fn carry_out(
-    arguments: &Arguments<'_>,
-    keys: &mut Keys<'_, '_>,
-    node: &Arc<Node>,
-) -> Result<Reply, Failure> {
+pub(crate) fn execute(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) -> Result<Reply, Failure> {
     // Somebody with every right needs no look at them.
     let session = || {
         let session = Session::without_connection();
@@ -159,14 +155,15 @@ pub(crate) fn carry_out(
         return Ok(refused);
     }
     let held_bytes = keys.charged_bytes();
-    let reply = events::around(command, arguments, keys, |keys| match (command.there, command.here) {
-        (Some(run), _) => run(arguments, keys, node).or_else(|refused| refused.into_reply(node)),
-        (None, Some(run)) => {
-            let step = run(arguments, &mut session(), node);
-            take_steps(step, keys, node)
-        }
-        (None, None) => Err(Failure::NotUnderstood),
-    })?;
+    let reply =
+        events::around(command, arguments, keys, |keys| match (command.on_coordinator, command.on_connection) {
+            (Some(run), _) => run(arguments, keys, node).or_else(|refused| refused.into_reply(node)),
+            (None, Some(run)) => {
+                let step = run(arguments, &mut session(), node);
+                take_steps(step, keys, node)
+            }
+            (None, None) => Err(Failure::NotUnderstood),
+        })?;
     // What the command read is freed by now. Its reply is held until the call ends.
     keys.set_charged_bytes(held_bytes + reply.size_bytes())?;
     Ok(reply)

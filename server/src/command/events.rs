@@ -1,11 +1,11 @@
 //! Records the keyspace notifications of commands, calls and single writes while they execute.
 
-use replica::{CellId, CellKind, Failure, Keys,   Write, Written};
+use replica::{CellId, CellKind, Failure, Keys, Write, Written};
 
 use crate::clients::notifications::event;
+use crate::command::spec::Command;
 use crate::command::spec::events::{Changed, Outcome, Shape, removal};
 use crate::command::spec::flags::Flags;
-use crate::command::spec::{Command, };
 use crate::request::arguments::Arguments;
 use crate::resp::Reply;
 
@@ -14,7 +14,7 @@ use crate::resp::Reply;
 fn tells(command: &Command) -> bool {
     command.has(Flags::WRITE)
         && command.group != "scripting"
-        && (command.there.is_some() || !command.has(Flags::IN_TURN))
+        && (command.on_coordinator.is_some() || !command.has(Flags::IN_TURN))
 }
 
 /// Carries a command of a call out, and has its events noted.

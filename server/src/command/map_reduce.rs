@@ -6,7 +6,7 @@ use std::time::Duration;
 use replica::{ByteString, CellKind, Failure, Keys, Mapped};
 use serde::{Deserialize, Serialize};
 
-use crate::command::scripting::{Reach, Script, carry_out_script};
+use crate::command::scripting::{Reach, Script, execute_script};
 use crate::glob;
 use crate::keyspace::merge_report::type_name;
 use crate::node::Node;
@@ -73,7 +73,7 @@ pub(crate) fn map(
         What::Count => Ok(vec![(type_name(kind).as_bytes().into(), b"1".to_vec().into())]),
         What::Scripts { map, .. } => {
             let words: (&[&[u8]], &[&[u8]]) = (&[key], &[type_name(kind).as_bytes()]);
-            pairs(carry_out_script(&script(&map.0), words, Some(keys), node)?)
+            pairs(execute_script(&script(&map.0), words, Some(keys), node)?)
         }
         What::Own(job) => node.application.map(&job.0, key, kind, keys),
     }
@@ -93,7 +93,7 @@ pub(crate) fn reduce(
         }
         What::Scripts { reduce, .. } => {
             let words: (&[&[u8]], &[&[u8]]) = (&[name], &[&one.0, &other.0]);
-            text(carry_out_script(&script(&reduce.0), words, None, node)?)
+            text(execute_script(&script(&reduce.0), words, None, node)?)
         }
         What::Own(job) => node.application.reduce(&job.0, name, one, other),
     }

@@ -105,12 +105,12 @@ fn reply_to(call: &[u8], keys: &mut Keys<'_, '_>, node: &Arc<Node>) -> Result<Ve
         (reentry().execute)(&Arguments::travelled(&words), keys, node)?
     } else {
         let call = postcard::from_bytes(call).map_err(|_| Failure::NotUnderstood)?;
-        carry_out(&call, None, keys, node)?
+        execute(&call, None, keys, node)?
     };
     Ok(postcard::to_allocvec(&reply).unwrap_or_default())
 }
 
-fn carry_out(
+fn execute(
     call: &Call,
     asker: Option<&Arc<User>>,
     keys: &mut Keys<'_, '_>,
@@ -121,7 +121,7 @@ fn carry_out(
             // A call within a call is one of the node's own, and so never on behalf of two.
             let rights = Rights::parse(&rights.0).filter(|_| asker.is_none()).ok_or(Failure::NotUnderstood)?;
             let call = postcard::from_bytes(&call.0).map_err(|_| Failure::NotUnderstood)?;
-            carry_out(&call, Some(&User::with_rights(user, rights)), keys, node)
+            execute(&call, Some(&User::with_rights(user, rights)), keys, node)
         }
         Call::Own(call) if keys.may_only_look() => node.application.look(&call.0, keys).map(Reply::bulk),
         Call::Own(call) => node.application.call(&call.0, keys).map(Reply::bulk),
@@ -218,7 +218,7 @@ pub(crate) fn answer(request: &Request, keys: &mut Keys<'_, '_>, node: &Arc<Node
 
 impl Node {
     /// Does a job at every key of the cluster.
-    pub(crate) async fn carry_out(
+    pub(crate) async fn execute(
         self: &Arc<Self>,
         job: &Job,
         mut on_progress: impl FnMut(&Sweep),
@@ -241,7 +241,7 @@ impl Node {
 /// The members of a sorted set, with scores, that a `ZRANGE` of these arguments would show.
 ///
 /// # Errors
-/// As [`carry_out`].
+/// As [`execute`].
 pub(crate) fn ranged(arguments: &Arguments<'_>, keys: &Keys<'_, '_>, node: &Node) -> Result<Reply, Failure> {
     sorted::members(arguments, keys).or_else(|refused| refused.into_reply(node))
 }

@@ -4,14 +4,14 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use replica::{
-    Answer, CellId, CellKind, Context, Failure, Found, Operation, Part, PartitionId, Quorum, QuorumKind, Read, Request,
-    Tells, Write, Written,
+    Answer, CellId, CellKind, Context, Exposure, Failure, Found, Operation, Part, PartitionId, Quorum, QuorumKind,
+    Read, Request, Write, Written,
 };
 
 use crate::command::limits::{check_cells, check_name, check_value};
-use crate::command::spec::here;
+use crate::command::spec::on_connection;
 use crate::command::spec::registry::find;
-use crate::command::spec::{Command, KeyPlaces, NO_KEYS, PAIRS, RunThere, effects, };
+use crate::command::spec::{Command, KeySpec, NO_KEYS, OnCoordinator, PAIRS, effects};
 use crate::config::Setting;
 use crate::keyspace::quorums::Quorums;
 use crate::node::Node;
@@ -48,7 +48,7 @@ pub(super) fn request_with(chosen: Quorums, node: &Node, key: &[u8], operation: 
 
 /// A request of which the client is told values only.
 pub(super) fn of_values(request: Request) -> Request {
-    Request { tells: Tells::Values, ..request }
+    Request { tells: Exposure::Values, ..request }
 }
 
 /// Has a command carried out where its keys are coordinated.
@@ -65,7 +65,7 @@ pub(super) fn call(arguments: &Arguments<'_>, session: &Session, node: &Arc<Node
     // A script without keys may run anywhere.
     let first = match keys.first() {
         Some(first) => first,
-        None if places == KeyPlaces::Scripted => &&b""[..],
+        None if places == KeySpec::Scripted => &&b""[..],
         None => return Reply::syntax_error().into(),
     };
     if !node.slots.are_together(keys.iter().copied()) {
@@ -74,7 +74,7 @@ pub(super) fn call(arguments: &Arguments<'_>, session: &Session, node: &Arc<Node
     let named = keys.iter().try_for_each(|key| check_name(node, key));
     let all = named.and_then(|()| arguments.skip(1).try_for_each(|argument| check_value(node, argument)));
     // What stands in the first place of a script's call is its text.
-    let is_script = places == KeyPlaces::Scripted;
+    let is_script = places == KeySpec::Scripted;
     match all.and_then(|()| if is_script { Ok(()) } else { check_cells(arguments) }) {
         Ok(()) => {
             // What is permitted has been looked at, but for what a script will do.
@@ -83,7 +83,7 @@ pub(super) fn call(arguments: &Arguments<'_>, session: &Session, node: &Arc<Node
             } else {
                 Write::Call(encode_command(arguments))
             };
-            call_on(&keys, first, what, &Asker::of(session), node)
+            call_on(&keys, first, what, &RequestOptions::of(session), node)
         }
         Err(refused) => refused.into(),
     }
@@ -102,12 +102,12 @@ pub(super) fn look_at(key: &[u8], arguments: &Arguments<'_>, session: &Session, 
 }
 
 /// Has a call carried out where a key is coordinated, that looks at no other.
-pub(super) fn call_at(key: &[u8], what: &Call, asker: &Asker, node: &Node) -> Step {
+pub(super) fn call_at(key: &[u8], what: &Call, asker: &RequestOptions, node: &Node) -> Step {
     call_on(&[key], key, what.to_write(), asker, node)
 }
 
 /// The same, looking at these keys.
-pub(super) fn call_on(keys: &[&[u8]], key: &[u8], what: Write, asker: &Asker, node: &Node) -> Step {
+pub(super) fn call_on(keys: &[&[u8]], key: &[u8], what: Write, asker: &RequestOptions, node: &Node) -> Step {
     let (last, noted) = (asker.last_write.clone(), key.to_vec());
     let asked = request_with(asker.quorums, node, key, Operation::Write(what));
     let finish: Finish = Box::new(move |answers, node| match answers.into_iter().next() {
@@ -239,12 +239,12 @@ pub(super) fn note_all(last: &LastWrite, keys: Vec<Vec<u8>>, answers: &[Answer])
 
 /// What of a session a command needs that goes on when the session is out of reach.
 #[derive(Clone)]
-pub(super) struct Asker {
+pub(super) struct RequestOptions {
     pub(super) quorums: Quorums,
     pub(super) last_write: LastWrite,
 }
 
-impl Asker {
+impl RequestOptions {
     pub(super) fn of(session: &Session) -> Self {
         Self { quorums: session.quorums, last_write: session.last_write.clone() }
     }
@@ -345,14 +345,14 @@ pub(super) fn shown(found: &Found, cell: &CellId) -> Reply {
 }
 
 /// One that only looks at its key, and is carried out where that is.
-pub(super) const fn looks(
+pub(super) const fn read_on_coordinator(
     name: &'static str,
     arity: i64,
     flags: &'static [&'static str],
-    keys: KeyPlaces,
+    keys: KeySpec,
     group: &'static str,
     summary: &'static str,
-    run: RunThere,
+    run: OnCoordinator,
 ) -> Command {
-    here(name, arity, flags, keys, group, summary, look).and_there(run)
+    on_connection(name, arity, flags, keys, group, summary, look).and_on_coordinator(run)
 }

@@ -20,7 +20,7 @@ use crate::command::requests::call;
 use crate::command::scripting::interpreter::{check_source, header};
 use crate::command::spec::access::KeyAccess;
 use crate::command::spec::subcommands;
-use crate::command::spec::{ANYWHERE, Command, KeyPlaces, NO_KEYS, here};
+use crate::command::spec::{ANYWHERE, Command, KeySpec, NO_KEYS, on_connection};
 use crate::node::Node;
 use crate::request::arguments::Arguments;
 use crate::request::error::{Done, Refused};
@@ -29,29 +29,29 @@ use crate::request::session::Session;
 use crate::request::step::Step;
 use crate::resp::Reply;
 
-pub(crate) use interpreter::{Reach, Script, carry_out_script};
+pub(crate) use interpreter::{Reach, Script, execute_script};
 
 const GROUP: &str = "scripting";
-const KEYS: KeyPlaces = KeyPlaces::Scripted;
+const KEYS: KeySpec = KeySpec::Scripted;
 const EVAL: &[&str] = &["write", "denyoom", "noscript"];
 const EVAL_RO: &[&str] = &["readonly", "noscript"];
 
 pub(super) static COMMANDS: &[Command] = &[
-    here("EVAL", -3, EVAL, KEYS, GROUP, "Carries out a Lua script where its keys are.", eval)
-        .and_there(eval_there)
+    on_connection("EVAL", -3, EVAL, KEYS, GROUP, "Carries out a Lua script where its keys are.", eval)
+        .and_on_coordinator(eval_on_coordinator)
         .access(KeyAccess::All(Access::BOTH))
         .categories(&["scripting", "slow"]),
-    here("EVALSHA", -3, EVAL, KEYS, GROUP, "Carries out a script this node knows.", evalsha)
+    on_connection("EVALSHA", -3, EVAL, KEYS, GROUP, "Carries out a script this node knows.", evalsha)
         .access(KeyAccess::All(Access::BOTH))
         .categories(&["scripting", "slow"]),
-    here("EVAL_RO", -3, EVAL_RO, KEYS, GROUP, "As EVAL; the script may write nothing.", eval)
-        .and_there(eval_there)
+    on_connection("EVAL_RO", -3, EVAL_RO, KEYS, GROUP, "As EVAL; the script may write nothing.", eval)
+        .and_on_coordinator(eval_on_coordinator)
         .access(KeyAccess::All(Access::READ))
         .categories(&["scripting", "slow"]),
-    here("EVALSHA_RO", -3, EVAL_RO, KEYS, GROUP, "As EVALSHA; the script may write nothing.", evalsha)
+    on_connection("EVALSHA_RO", -3, EVAL_RO, KEYS, GROUP, "As EVALSHA; the script may write nothing.", evalsha)
         .access(KeyAccess::All(Access::READ))
         .categories(&["scripting", "slow"]),
-    here(
+    on_connection(
         "SCRIPT",
         -2,
         &["noscript", ANYWHERE],
@@ -173,7 +173,7 @@ fn script_reply(arguments: &Arguments<'_>, node: &Node) -> Reply {
     }
 }
 
-fn eval_there(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) -> Done {
+fn eval_on_coordinator(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) -> Done {
     let count = usize::try_from(arguments.integer(2)?).unwrap_or(0);
     let named: Vec<&[u8]> = (3..3 + count).map(|at| arguments.get(at)).collect();
     let others: Vec<&[u8]> = arguments.skip(3 + count).collect();
@@ -184,5 +184,5 @@ fn eval_there(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Nod
     let function = said.split(' ').find_map(|word| word.strip_prefix("call="));
     let reach = if is_reading { Reach::Reading } else { Reach::Anything };
     let script = Script { source, asker: arguments.asker(), reach, function, limit };
-    carry_out_script(&script, (&named, &others), Some(keys), node).map_err(Refused::Abort)
+    execute_script(&script, (&named, &others), Some(keys), node).map_err(Refused::Abort)
 }

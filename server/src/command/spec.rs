@@ -24,20 +24,20 @@ use crate::request::options;
 use crate::request::session::Session;
 use crate::request::step::Step;
 use crate::resp::Reply;
-use crate::telemetry::latency::{Family, };
+use crate::telemetry::latency::Family;
 
 /// A command carried out where its connection is: it asks the replicas, once or several times.
-type RunHere = fn(&Arguments<'_>, &mut Session, &Arc<Node>) -> Step;
+type OnConnection = fn(&Arguments<'_>, &mut Session, &Arc<Node>) -> Step;
 
 /// A command carried out where its keys are coordinated, all of them in one slot: it decides by what it sees there, in
 /// one atomic batch.
-pub(super) type RunThere = fn(&Arguments<'_>, &mut Keys<'_, '_>, &Arc<Node>) -> Done;
+pub(super) type OnCoordinator = fn(&Arguments<'_>, &mut Keys<'_, '_>, &Arc<Node>) -> Done;
 
 type Destination = for<'a> fn(&Arguments<'a>) -> Option<&'a [u8]>;
 
 /// Where a command's keys stand.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum KeyPlaces {
+pub enum KeySpec {
     /// From the first place to the last (negative from the end), by a step; all 0: it has none.
     Fixed(i64, i64, i64),
     /// Those of the command within it.
@@ -55,13 +55,13 @@ pub enum KeyPlaces {
     },
 }
 
-impl KeyPlaces {
+impl KeySpec {
     /// First, last, step, as far as they are fixed.
     pub(super) fn fixed(self) -> (i64, i64, i64) {
         match self {
-            KeyPlaces::Fixed(first, last, step) => (first, last, step),
-            KeyPlaces::Counted { first, .. } => (first.into(), first.into(), first.into()),
-            KeyPlaces::Inner | KeyPlaces::Scripted | KeyPlaces::Streams => (0, 0, 0),
+            KeySpec::Fixed(first, last, step) => (first, last, step),
+            KeySpec::Counted { first, .. } => (first.into(), first.into(), first.into()),
+            KeySpec::Inner | KeySpec::Scripted | KeySpec::Streams => (0, 0, 0),
         }
     }
 
@@ -69,20 +69,20 @@ impl KeyPlaces {
     pub(super) fn of<'a>(self, arguments: &Arguments<'a>) -> Result<Vec<&'a [u8]>, Reply> {
         let len = arguments.len();
         match self {
-            KeyPlaces::Inner => match options::inner(arguments) {
+            KeySpec::Inner => match options::inner(arguments) {
                 // One within one within one, and so on, ends here: it does not nest.
                 Some(inner) => match find(inner.get(0)).map(|command| command.keys) {
-                    None | Some(KeyPlaces::Inner) => Ok(Vec::new()),
+                    None | Some(KeySpec::Inner) => Ok(Vec::new()),
                     Some(places) => places.of(&inner),
                 },
                 None => Ok(Vec::new()),
             },
-            KeyPlaces::Scripted => {
+            KeySpec::Scripted => {
                 let count = crate::resp::parse_integer(arguments.get(2)).and_then(|count| usize::try_from(count).ok());
                 let count = count.filter(|count| *count <= len.saturating_sub(3)).ok_or_else(Reply::not_an_integer)?;
                 Ok((3..3 + count).map(|at| arguments.get(at)).collect())
             }
-            KeyPlaces::Streams => {
+            KeySpec::Streams => {
                 let mut at = 1;
                 // A group may be called so as well.
                 while at < len && !arguments.is(at, "STREAMS") {
@@ -95,13 +95,13 @@ impl KeyPlaces {
                 let first = len.min(at + 1);
                 Ok((first..first + (len - first) / 2).map(|at| arguments.get(at)).collect())
             }
-            KeyPlaces::Fixed(0, ..) => Ok(Vec::new()),
-            KeyPlaces::Fixed(first, last, step) => {
+            KeySpec::Fixed(0, ..) => Ok(Vec::new()),
+            KeySpec::Fixed(first, last, step) => {
                 let last = if last < 0 { len as i64 + last } else { last };
                 let places = (first..=last).step_by(usize::try_from(step).unwrap_or(1).max(1));
                 Ok(places.filter_map(|at| usize::try_from(at).ok()).map(|at| arguments.get(at)).collect())
             }
-            KeyPlaces::Counted { number, first } => {
+            KeySpec::Counted { number, first } => {
                 let count = crate::resp::parse_integer(arguments.get(number)).ok_or_else(Reply::not_an_integer)?;
                 let count = usize::try_from(count).ok().filter(|count| *count > 0);
                 let count = count.ok_or_else(|| Reply::error("ERR numkeys should be greater than 0"))?;
@@ -124,7 +124,7 @@ pub struct Command {
     /// What COMMAND says of it.
     pub flags: &'static [&'static str],
     /// Where its keys stand.
-    pub keys: KeyPlaces,
+    pub keys: KeySpec,
     /// The family.
     pub group: &'static str,
     /// The same, as its times are counted.
@@ -139,14 +139,14 @@ pub struct Command {
     /// Finds the key that an option names to store the result in.
     destination: Destination,
     events: Events,
-    pub(super) here: Option<RunHere>,
-    pub(super) there: Option<RunThere>,
+    pub(super) on_connection: Option<OnConnection>,
+    pub(super) on_coordinator: Option<OnCoordinator>,
 }
 
 impl Command {
     /// One that begins where its connection is, and may have the rest done where its keys are coordinated.
-    pub(super) const fn and_there(self, run: RunThere) -> Self {
-        Self { there: Some(run), ..self }
+    pub(super) const fn and_on_coordinator(self, run: OnCoordinator) -> Self {
+        Self { on_coordinator: Some(run), ..self }
     }
 
     /// Adds a property.
@@ -198,7 +198,7 @@ impl Command {
 
     /// Are there keys of it that stand at no fixed place?
     pub(super) fn has_movable_keys(&self) -> bool {
-        !matches!(self.keys, KeyPlaces::Fixed(..)) || self.has(Flags::MOVABLE_KEYS)
+        !matches!(self.keys, KeySpec::Fixed(..)) || self.has(Flags::MOVABLE_KEYS)
     }
 
     pub(super) fn has(&self, flag: Flags) -> bool {
@@ -211,28 +211,28 @@ impl Command {
     }
 }
 
-pub(super) const fn here(
+pub(super) const fn on_connection(
     name: &'static str,
     arity: i64,
     flags: &'static [&'static str],
-    keys: KeyPlaces,
+    keys: KeySpec,
     group: &'static str,
     summary: &'static str,
-    run: RunHere,
+    run: OnConnection,
 ) -> Command {
-    Command { here: Some(run), ..row(name, arity, flags, keys, group, summary) }
+    Command { on_connection: Some(run), ..row(name, arity, flags, keys, group, summary) }
 }
 
-pub(super) const fn there(
+pub(super) const fn on_coordinator(
     name: &'static str,
     arity: i64,
     flags: &'static [&'static str],
-    keys: KeyPlaces,
+    keys: KeySpec,
     group: &'static str,
     summary: &'static str,
-    run: RunThere,
+    run: OnCoordinator,
 ) -> Command {
-    row(name, arity, flags, keys, group, summary).and_there(run)
+    row(name, arity, flags, keys, group, summary).and_on_coordinator(run)
 }
 
 /// A row without a handler.
@@ -240,7 +240,7 @@ const fn row(
     name: &'static str,
     arity: i64,
     flags: &'static [&'static str],
-    keys: KeyPlaces,
+    keys: KeySpec,
     group: &'static str,
     summary: &'static str,
 ) -> Command {
@@ -258,8 +258,8 @@ const fn row(
         access: KeyAccess::ByFlags,
         destination: |_| None,
         events: Events::None,
-        here: None,
-        there: None,
+        on_connection: None,
+        on_coordinator: None,
     }
 }
 
@@ -281,19 +281,19 @@ pub(super) const WRITE: &[&str] = &["write", "denyoom"];
 pub(super) const WRITE_FAST: &[&str] = &["write", "denyoom", "fast"];
 pub(super) const REMOVE: &[&str] = &["write"];
 pub(super) const REMOVE_FAST: &[&str] = &["write", "fast"];
-pub(super) const NO_KEYS: KeyPlaces = KeyPlaces::Fixed(0, 0, 0);
-pub(super) const ONE_KEY: KeyPlaces = KeyPlaces::Fixed(1, 1, 1);
-pub(super) const TWO_KEYS: KeyPlaces = KeyPlaces::Fixed(1, 2, 1);
-pub(super) const SECOND: KeyPlaces = KeyPlaces::Fixed(2, 2, 1);
-pub(super) const ALL_KEYS: KeyPlaces = KeyPlaces::Fixed(1, -1, 1);
+pub(super) const NO_KEYS: KeySpec = KeySpec::Fixed(0, 0, 0);
+pub(super) const ONE_KEY: KeySpec = KeySpec::Fixed(1, 1, 1);
+pub(super) const TWO_KEYS: KeySpec = KeySpec::Fixed(1, 2, 1);
+pub(super) const SECOND: KeySpec = KeySpec::Fixed(2, 2, 1);
+pub(super) const ALL_KEYS: KeySpec = KeySpec::Fixed(1, -1, 1);
 
 /// `numkeys key ..` behind the command's name.
-pub(super) const COUNTED: KeyPlaces = KeyPlaces::Counted { number: 1, first: false };
+pub(super) const COUNTED: KeySpec = KeySpec::Counted { number: 1, first: false };
 
 /// The same behind one argument more.
-pub(super) const COUNTED_LATER: KeyPlaces = KeyPlaces::Counted { number: 2, first: false };
-pub(super) const ALL_BUT_LAST: KeyPlaces = KeyPlaces::Fixed(1, -2, 1);
-pub(super) const PAIRS: KeyPlaces = KeyPlaces::Fixed(1, -1, 2);
+pub(super) const COUNTED_LATER: KeySpec = KeySpec::Counted { number: 2, first: false };
+pub(super) const ALL_BUT_LAST: KeySpec = KeySpec::Fixed(1, -2, 1);
+pub(super) const PAIRS: KeySpec = KeySpec::Fixed(1, -1, 2);
 
 /// Are these so many arguments?
 pub(super) fn takes(arity: i64, given: usize) -> bool {

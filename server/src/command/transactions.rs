@@ -11,11 +11,11 @@ use replica::{Answer, ByteString, Operation};
 use crate::acl::Access;
 use crate::command::data::sorting::looks_elsewhere;
 use crate::command::limits::check_name;
-use crate::command::requests::{Asker, call_on, request};
+use crate::command::requests::{RequestOptions, call_on, request};
 use crate::command::scripting::{prepare_for_exec, with_time_to_run};
 use crate::command::spec::access::KeyAccess;
 use crate::command::spec::registry::find;
-use crate::command::spec::{ALL_KEYS, ANYWHERE, Command, IN_TURN, KeyPlaces, NO_KEYS, here, keyless};
+use crate::command::spec::{ALL_KEYS, ANYWHERE, Command, IN_TURN, KeySpec, NO_KEYS, keyless, on_connection};
 use crate::node::Node;
 use crate::node::budget::Budget;
 use crate::request::arguments::Arguments;
@@ -35,8 +35,8 @@ const FLAGS: &[&str] = &["noscript", "loading", "stale", "fast", "no-queue"];
 const FLAGS_IN_TURN: &[&str] = &["noscript", "loading", "stale", "fast", "no-queue", IN_TURN];
 
 pub(super) static COMMANDS: &[Command] = &[
-    here("MULTI", 1, FLAGS, NO_KEYS, "transactions", "Gathers what follows until EXEC.", multi),
-    here(
+    on_connection("MULTI", 1, FLAGS, NO_KEYS, "transactions", "Gathers what follows until EXEC.", multi),
+    on_connection(
         "EXEC",
         1,
         FLAGS_IN_TURN,
@@ -46,8 +46,8 @@ pub(super) static COMMANDS: &[Command] = &[
         exec,
     )
     .categories(&["transaction", "slow"]),
-    here("DISCARD", 1, FLAGS, NO_KEYS, "transactions", "Forgets what was gathered.", discard),
-    here(
+    on_connection("DISCARD", 1, FLAGS, NO_KEYS, "transactions", "Forgets what was gathered.", discard),
+    on_connection(
         "WATCH",
         -2,
         FLAGS,
@@ -57,7 +57,15 @@ pub(super) static COMMANDS: &[Command] = &[
         watch,
     )
     .access(KeyAccess::All(Access::NONE)),
-    here("UNWATCH", 1, &["fast", "noscript", ANYWHERE], NO_KEYS, "transactions", "Forgets what was watched.", unwatch),
+    on_connection(
+        "UNWATCH",
+        1,
+        &["fast", "noscript", ANYWHERE],
+        NO_KEYS,
+        "transactions",
+        "Forgets what was watched.",
+        unwatch,
+    ),
 ];
 
 fn multi(_: &Arguments<'_>, session: &mut Session, _: &Arc<Node>) -> Step {
@@ -135,7 +143,7 @@ fn exec(_: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
         }
         commands.push(command);
     }
-    let has_script = commands.iter().filter_map(|command| find(&command[0].0)).any(|it| it.keys == KeyPlaces::Scripted);
+    let has_script = commands.iter().filter_map(|command| find(&command[0].0)).any(|it| it.keys == KeySpec::Scripted);
     let step = send(commands, &watched, session, node);
     let step = if has_script { with_time_to_run(step, node) } else { step };
     if answered.is_empty() { step } else { step.map_reply(|reply| interleave(reply, answered)) }
@@ -173,7 +181,7 @@ fn send(commands: Vec<Vec<ByteString>>, watched: &Watched, session: &mut Session
     let keys: Vec<&[u8]> = keys.iter().map(Vec::as_slice).collect();
     let at = keys.first().copied().unwrap_or_default();
     let call = Call::Transaction { watched, commands }.on_behalf_of(&session.user);
-    call_on(&keys, at, call.to_write(), &Asker::of(session), node)
+    call_on(&keys, at, call.to_write(), &RequestOptions::of(session), node)
 }
 
 /// All keys of a transaction, if they are in one slot.

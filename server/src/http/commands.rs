@@ -52,7 +52,7 @@ impl Commands {
             while let Some(Call { user, commands, mut replies }) = taken.recv().await {
                 let node = Arc::clone(&node);
                 tokio::task::spawn_local(async move {
-                    let said = carry_out(user, commands, &node, &mut replies).await;
+                    let said = execute(user, commands, &node, &mut replies).await;
                     // Whoever asked may be gone.
                     let _ = replies.send(said);
                 });
@@ -87,7 +87,7 @@ impl Commands {
     }
 }
 
-async fn carry_out(
+async fn execute(
     user: Arc<User>,
     commands: Vec<Words>,
     node: &Arc<Node>,

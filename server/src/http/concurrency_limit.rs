@@ -34,14 +34,14 @@ const SILENT_TIME: Duration = Duration::from_secs(10);
 
 /// There are none to begin with.
 #[derive(Clone)]
-pub(super) struct Turns {
+pub(super) struct ConcurrencyLimit {
     free: Arc<Semaphore>,
     followers: Arc<Semaphore>,
     pieces: Arc<Semaphore>,
     have_begun: Arc<AtomicBool>,
 }
 
-impl Default for Turns {
+impl Default for ConcurrencyLimit {
     fn default() -> Self {
         Self {
             free: Arc::new(Semaphore::new(0)),
@@ -52,7 +52,7 @@ impl Default for Turns {
     }
 }
 
-impl Turns {
+impl ConcurrencyLimit {
     /// The node takes clients from now on.
     pub(super) fn begin(&self) {
         self.have_begun.store(true, Ordering::Relaxed);

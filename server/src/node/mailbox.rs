@@ -3,14 +3,14 @@
 use std::sync::Arc;
 use std::time::Instant;
 
-use replica::{Answer, Event, Failure, Incarnation, Message, NodeId, PartitionId, Request, RequestId, Weight};
+use replica::{Answer, Event, Failure, Incarnation, Message, NodeId, PartitionId, Request, RequestId, Reservation};
 use tokio::sync::oneshot;
 use tokio_rustls::TlsAcceptor;
 
-use crate::clients::Seat;
+use crate::clients::ConnectionPermit;
 use crate::node::Node;
 use crate::node::budget::Budget;
-use crate::peer::Owed;
+use crate::peer::CreditGuard;
 use crate::peer::transit::HeldUp;
 use crate::storage::disk::Progress;
 
@@ -59,10 +59,10 @@ pub enum ToWorker {
         /// What came of it.
         answer: Answer,
         /// What it holds until it is taken.
-        weight: Weight,
+        weight: Reservation,
     },
     /// A new connection, by TLS or not, and its place.
-    Accept(std::net::TcpStream, Option<TlsAcceptor>, Seat),
+    Accept(std::net::TcpStream, Option<TlsAcceptor>, ConnectionPermit),
     /// Mint under another incarnation.
     Reincarnate(Incarnation),
     /// The node ends: hand everything to the disk, and say so.
@@ -83,7 +83,7 @@ pub struct FromPeer {
     pub(crate) from: NodeId,
     pub(crate) message: Box<Message>,
     /// It has to hear when this is dealt with.
-    pub(crate) owed: Owed,
+    pub(crate) owed: CreditGuard,
     /// Since when it waits here.
     pub(crate) since: Instant,
     pub(crate) held_up: HeldUp,

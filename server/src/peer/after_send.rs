@@ -12,9 +12,9 @@ type Work = Box<dyn FnOnce() + Send>;
 
 /// Work that waits for the lanes to have had their turn; no more than two pieces of each worker.
 #[derive(Default)]
-pub(crate) struct Afterwards(OnceLock<UnboundedSender<Work>>);
+pub(crate) struct AfterSend(OnceLock<UnboundedSender<Work>>);
 
-impl Afterwards {
+impl AfterSend {
     /// There are lanes from now on, whose tasks run on this thread.
     pub(crate) fn begin(&self) {
         self.0.get_or_init(|| {
@@ -46,19 +46,19 @@ mod tests {
     use tokio::sync::mpsc::unbounded_channel;
     use tokio::task::{LocalSet, spawn_local};
 
-    use super::Afterwards;
+    use super::AfterSend;
 
     #[tokio::test]
     async fn work_is_done_in_its_order_and_behind_what_a_lane_was_given_before() {
         let ((done, mut order), (lane, mut frames)) = (unbounded_channel(), unbounded_channel());
-        let afterwards = Afterwards::default();
+        let after_send = AfterSend::default();
         let store = |what| {
             let done = done.clone();
-            afterwards.push(move || done.send(what).unwrap());
+            after_send.push(move || done.send(what).unwrap());
         };
         let run = async {
             store("alone");
-            afterwards.begin();
+            after_send.begin();
             let sent = done.clone();
             spawn_local(async move { sent.send(frames.recv().await.unwrap()).unwrap() });
             store("earlier");

@@ -16,7 +16,7 @@ use tokio::io::{AsyncWrite, AsyncWriteExt as _};
 use tokio::sync::Notify;
 use tokio::time::timeout;
 
-use crate::peer::BEAT_TIME;
+use crate::peer::HEARTBEAT_TIME;
 use crate::peer::frame::invalid;
 use crate::peer::lane::Lane;
 
@@ -55,7 +55,7 @@ pub(crate) struct Credit {
 
 /// A frame that has been received and not dealt with: when this is dropped, it has been.
 #[derive(Debug)]
-pub struct Owed {
+pub struct CreditGuard {
     credit: Arc<Credit>,
     bytes: usize,
 }
@@ -67,10 +67,10 @@ impl Credit {
     }
 
     /// A frame has come; nothing if there was no credit for it.
-    pub(crate) fn owe(self: &Arc<Self>, bytes: usize) -> Option<Owed> {
+    pub(crate) fn owe(self: &Arc<Self>, bytes: usize) -> Option<CreditGuard> {
         let bytes = bytes + FRAME_COSTS_BYTES;
         let before = self.owed_bytes.fetch_add(bytes, Ordering::AcqRel);
-        let owed = Owed { credit: Arc::clone(self), bytes };
+        let owed = CreditGuard { credit: Arc::clone(self), bytes };
         self.lane.has_room(before, bytes).then_some(owed)
     }
 
@@ -79,7 +79,7 @@ impl Credit {
         let mut in_all_bytes = 0_u64;
         loop {
             if is_watched {
-                let _ = timeout(BEAT_TIME, self.is_due.notified()).await;
+                let _ = timeout(HEARTBEAT_TIME, self.is_due.notified()).await;
             } else {
                 self.is_due.notified().await;
             }
@@ -100,7 +100,7 @@ impl Credit {
     }
 }
 
-impl Drop for Owed {
+impl Drop for CreditGuard {
     fn drop(&mut self) {
         self.credit.owed_bytes.fetch_sub(self.bytes, Ordering::AcqRel);
         let before = self.credit.dealt_with_bytes.fetch_add(self.bytes, Ordering::AcqRel);

@@ -84,10 +84,10 @@ pub(super) fn append(out: &mut Vec<u8>, frame: &[u8], sequence: &mut Sequence) {
 }
 
 /// Reads one frame of a greeting. With it comes what a later version has put behind the value.
-pub(crate) async fn read_greeting<T: DeserializeOwned>(
+pub(crate) async fn read_handshake<T: DeserializeOwned>(
     stream: &mut (impl AsyncRead + Unpin),
 ) -> std::io::Result<(T, Vec<u8>)> {
-    let bytes = read_payload(stream, || GREETING_BYTES, &mut Sequence::of_greeting()).await?;
+    let bytes = read_payload(stream, || HANDSHAKE_BYTES, &mut Sequence::of_greeting()).await?;
     let (value, more) = postcard::take_from_bytes(&bytes).map_err(undecoded)?;
     Ok((value, more.to_vec()))
 }
@@ -157,7 +157,7 @@ pub(crate) fn invalid(why: impl Into<String>) -> std::io::Error {
 }
 
 /// A frame that greets is small.
-pub(super) const GREETING_BYTES: usize = 4_096;
+pub(super) const HANDSHAKE_BYTES: usize = 4_096;
 
 #[cfg(test)]
 mod tests {

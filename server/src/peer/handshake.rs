@@ -104,7 +104,7 @@ pub(crate) fn differences(theirs: Versions, their_cluster: ClusterId, our_cluste
 #[cfg(test)]
 mod tests {
     use super::{Hello, Versions, differences};
-    use crate::peer::frame::{encode, read_greeting};
+    use crate::peer::frame::{encode, read_handshake};
     use crate::peer::lane::Lane;
     use replica::{Capabilities, ClusterId, Incarnation, NodeId};
     use serde::{Deserialize, Serialize};
@@ -149,7 +149,7 @@ mod tests {
         }
         let later = Later { hello: hello(), more: vec!["something new".to_owned()] };
         let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build().unwrap();
-        let (read, _) = runtime.block_on(read_greeting::<Hello>(&mut &encode(&later)[..])).unwrap();
+        let (read, _) = runtime.block_on(read_handshake::<Hello>(&mut &encode(&later)[..])).unwrap();
         assert_eq!(read, hello());
     }
 }

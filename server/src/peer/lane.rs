@@ -20,7 +20,7 @@ use crate::peer::counters::Counters;
 use crate::peer::credit::{FRAME_COSTS_BYTES, UnderWay};
 use crate::peer::frame::{BEAT, PeerFrame, append};
 use crate::peer::sequence::Sequence;
-use crate::peer::{BEAT_TIME, SILENT_BEATS};
+use crate::peer::{HEARTBEAT_TIME, MISSED_HEARTBEATS};
 use replica::{Capabilities, TICK_MS};
 
 /// How many frames of a lane wait for a slow peer.
@@ -195,7 +195,7 @@ impl LaneQueue {
     ) -> std::io::Result<()> {
         let (mut turn, mut out, mut word) = (Vec::new(), Vec::new(), [0; 64]);
         let mut under_way = UnderWay::new(self.lane, sequence.is_watched());
-        let (mut beats, mut silent_beats) = (interval_at(Instant::now() + BEAT_TIME, BEAT_TIME), 0);
+        let (mut beats, mut silent_beats) = (interval_at(Instant::now() + HEARTBEAT_TIME, HEARTBEAT_TIME), 0);
         beats.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             tokio::select! {
@@ -210,7 +210,7 @@ impl LaneQueue {
                 },
                 _ = beats.tick(), if sequence.is_watched() => {
                     silent_beats += 1;
-                    if silent_beats > SILENT_BEATS {
+                    if silent_beats > MISSED_HEARTBEATS {
                         return Err(std::io::ErrorKind::TimedOut.into());
                     }
                     append(&mut out, BEAT, &mut sequence);

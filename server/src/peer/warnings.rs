@@ -4,7 +4,7 @@ use std::collections::HashMap;
 use std::io::ErrorKind;
 use std::sync::{Mutex, PoisonError};
 
-use replica::Standing;
+use replica::HintStats;
 use tokio::time::Instant;
 
 use crate::peer::{Peers, SAY_AGAIN_TIME, SILENT_TIME, VANISHED_TIME};
@@ -30,7 +30,7 @@ impl Complaints {
 
 impl Peers {
     /// What a worker keeps for owners that do not answer, and what it kept before.
-    pub(crate) fn note_standing(&self, before_bytes: u64, now: Standing) {
+    pub(crate) fn note_standing(&self, before_bytes: u64, now: HintStats) {
         self.counters.stands_in(before_bytes, now.bytes);
         self.counters.refused_to_stand_in(now.refused);
         let what = "this node keeps as much as it may for owners that do not answer (stand-in-bytes), and takes no more: \

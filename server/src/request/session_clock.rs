@@ -13,7 +13,7 @@ use std::rc::Rc;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use replica::{Actor, Answer, Context, Dot, PartitionId, Request, Tells};
+use replica::{Actor, Answer, Context, Dot, Exposure, PartitionId, Request};
 use serde::{Deserialize, Serialize};
 
 use crate::node::Node;
@@ -46,7 +46,7 @@ impl Seen {
         let demanded = request.session.get_or_insert_default();
         self.0.borrow().get(&request.partition).into_iter().for_each(|seen| demanded.union(seen));
         // Its text tells what it has seen.
-        request.tells = Tells::Events;
+        request.tells = Exposure::Events;
     }
 
     /// The session has seen what an answer says.

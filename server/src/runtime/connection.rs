@@ -17,7 +17,7 @@ use tokio::net::TcpStream;
 use tokio::time::timeout;
 use tokio_rustls::TlsAcceptor;
 
-use crate::clients::admission::Crowd;
+use crate::clients::admission::Admission;
 use crate::clients::pubsub::{Delivery, Messages};
 use crate::command::{dispatch, scripting};
 use crate::net::arrival::{self, Connected};
@@ -30,7 +30,7 @@ use crate::request::session::{Mode, Session};
 use crate::resp::{Access, Limits, Reply, Scan, Scanner};
 use crate::runtime::outbox::Outbox;
 use crate::runtime::worker::WorkerRef;
-use crate::runtime::worker::gather::{Begun, Gather};
+use crate::runtime::worker::gather::{Gather, InFlight};
 use crate::telemetry::latency::Family;
 
 /// How much is read of what follows a command that waits.
@@ -349,7 +349,7 @@ impl Connection {
         }
         let at = Instant::now();
         self.session.now = at;
-        let mut begun = Begun {
+        let mut begun = InFlight {
             outbox: Rc::clone(&self.outbox),
             slot: self.outbox.open_slot(),
             protocol: self.session.protocol,
@@ -384,7 +384,7 @@ async fn read(
     stream: &mut impl Connected,
     input: &mut Vec<u8>,
     last_came_at: Instant,
-    crowd: &Crowd,
+    crowd: &Admission,
 ) -> std::io::Result<(usize, Instant)> {
     poll_fn(|cx| {
         let now = Instant::now();

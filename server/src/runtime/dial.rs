@@ -17,11 +17,11 @@ use crate::keyspace::slots;
 use crate::net::address::Place;
 use crate::net::tls::Duplex;
 use crate::node::Node;
-use crate::peer::frame::{encode, invalid, read_greeting};
+use crate::peer::frame::{encode, invalid, read_handshake};
 use crate::peer::handshake::{FORM, Hello, MAGIC, Reply, Versions, Welcome, differences};
 use crate::peer::lane::{Lane, LaneQueue, lane};
 use crate::peer::sequence::Sequence;
-use crate::peer::{GREETING_TIME, Link, REDIAL_TIME, REFUSED_TIME, SAY_AGAIN_TIME, tune};
+use crate::peer::{HANDSHAKE_TIMEOUT, Link, REDIAL_TIME, REFUSED_TIME, SAY_AGAIN_TIME, tune};
 use crate::runtime::listen::cannot_reach;
 
 /// How the process ends when the others have said that it may not go on: EX_CONFIG of sysexits.h. A restart does not help.
@@ -36,7 +36,7 @@ const JOIN_TIME: Duration = Duration::from_secs(10);
 /// Starts a link for every node and address that is wanted.
 pub(crate) async fn keep_links(mut wanted: UnboundedReceiver<(NodeId, SocketAddr)>, node: Arc<Node>, own: SocketAddr) {
     while let Some((to, address)) = wanted.recv().await {
-        node.peers.afterwards.begin();
+        node.peers.after_send.begin();
         let mut links = node.peers.links.write().unwrap_or_else(PoisonError::into_inner);
         // An entry with this node's own address is of one that was here before it.
         if to == node.id || address == own || links.get(&to).is_some_and(|link| link.address == address) {
@@ -191,11 +191,11 @@ async fn dial(address: SocketAddr, node: &Node, own: SocketAddr, lane: Lane) -> 
         out.extend(encode(&hello));
         stream.write_all(&out).await?;
         stream.flush().await?;
-        let greeted = read_greeting(&mut stream).await;
+        let greeted = read_handshake(&mut stream).await;
         let (reply, more) = greeted.map_err(|why| not_greeted(why, tls.is_some()))?;
         Ok::<_, std::io::Error>((stream, reply, more))
     };
-    let greeted = timeout(GREETING_TIME, greet).await.unwrap_or_else(|_| Err(ErrorKind::TimedOut.into()));
+    let greeted = timeout(HANDSHAKE_TIMEOUT, greet).await.unwrap_or_else(|_| Err(ErrorKind::TimedOut.into()));
     match greeted.map_err(|why| Error::Join(address, why))? {
         (_, Reply::Refused(why), _) => Err(Error::Refused(address, why)),
         (_, Reply::InUse(_), _) if node.peers.met_itself.swap(false, Ordering::Relaxed) => {

@@ -22,12 +22,12 @@ use crate::node::faults::apply_faults;
 use crate::node::mailbox::{FromPeer, ToWorker, worker_of};
 use crate::os::file_limit;
 use crate::peer::credit::Credit;
-use crate::peer::frame::{FRAME_BYTES, PeerFrame, STRANGER_FRAME_BYTES, encode, invalid, read, read_greeting};
+use crate::peer::frame::{FRAME_BYTES, PeerFrame, STRANGER_FRAME_BYTES, encode, invalid, read, read_handshake};
 use crate::peer::handshake::{FORM, Hello, MAGIC, Reply, Versions, Welcome, differences};
 use crate::peer::lane::Lane;
 use crate::peer::sequence::Sequence;
 use crate::peer::transit::HeldUp;
-use crate::peer::{GREETING_TIME, GUESTS, Owed, REDIAL_TIME, SAY_AGAIN_TIME, SILENT_TIME, tune};
+use crate::peer::{CreditGuard, GUESTS, HANDSHAKE_TIMEOUT, REDIAL_TIME, SAY_AGAIN_TIME, SILENT_TIME, tune};
 
 /// A peer that talks is noted as alive once in so many milliseconds.
 const NOTE_ALIVE_MS: u64 = 100;
@@ -62,7 +62,7 @@ pub(crate) async fn accept(listener: TcpListener, node: Arc<Node>) {
                 let node = Arc::clone(&node);
                 tokio::task::spawn_local(async move {
                     let met = tokio::select! {
-                        met = timeout(GREETING_TIME, meet(stream, &node)) => met.unwrap_or_else(|_| Err(ErrorKind::TimedOut.into())),
+                        met = timeout(HANDSHAKE_TIMEOUT, meet(stream, &node)) => met.unwrap_or_else(|_| Err(ErrorKind::TimedOut.into())),
                         () = door.notified() => Err(std::io::Error::new(ErrorKind::TimedOut, "others wait to greet")),
                     };
                     drop(door);
@@ -178,7 +178,7 @@ async fn read_hello(stream: &mut Box<dyn Duplex>) -> std::io::Result<Hello> {
     let mut head = [0; MAGIC.len() + 1];
     stream.read_exact(&mut head).await?;
     match head.split_last() {
-        Some((form, magic)) if magic == MAGIC && *form == FORM => Ok(read_greeting(stream).await?.0),
+        Some((form, magic)) if magic == MAGIC && *form == FORM => Ok(read_handshake(stream).await?.0),
         Some((form, magic)) if magic == MAGIC => Err(invalid(format!(
             "it greets in form {form}, this node in form {FORM}: nodes of releases that far apart cannot talk"
         ))),
@@ -382,7 +382,7 @@ fn in_words(objection: Objection, hello: &Hello) -> String {
 }
 
 /// A message from another node, for the worker that has the partition.
-pub(crate) fn deliver(node: &Node, from: NodeId, message: Box<Message>, owed: Owed, held_up: HeldUp) {
+pub(crate) fn deliver(node: &Node, from: NodeId, message: Box<Message>, owed: CreditGuard, held_up: HeldUp) {
     let owner = worker_of(message.partition(), node.workers());
     node.tell(owner, ToWorker::Peer(FromPeer { from, message, owed, since: std::time::Instant::now(), held_up }));
 }

@@ -23,7 +23,7 @@ const REST_S: u32 = 10;
 
 /// The speed of copying, and what it follows from.
 #[derive(Debug)]
-pub(crate) struct Pace {
+pub(crate) struct Throttle {
     bytes_per_s: u64,
     seen: Counts,
     /// Has anybody been late since copying began?
@@ -34,7 +34,7 @@ pub(crate) struct Pace {
     rests_s: u32,
 }
 
-impl Pace {
+impl Throttle {
     /// Nothing is copied so far.
     pub(crate) fn new(latencies: &Latencies) -> Self {
         Self { bytes_per_s: FIRST_BYTES_PER_S, seen: latencies.counts(), was_late: false, quiet_s: QUIET_S, rests_s: 0 }
@@ -73,7 +73,7 @@ impl Pace {
 mod tests {
     use std::time::Duration;
 
-    use super::{COMMANDS, FIRST_BYTES_PER_S, LEAST_BYTES_PER_S, Pace, QUIET_S, REST_S};
+    use super::{COMMANDS, FIRST_BYTES_PER_S, LEAST_BYTES_PER_S, QUIET_S, REST_S, Throttle};
     use crate::telemetry::latency::{Family, Latencies};
 
     const MOST: u64 = 64 * 1024 * 1024;
@@ -86,12 +86,12 @@ mod tests {
     #[test]
     fn copying_begins_slowly_slows_down_while_clients_wait_and_recovers_when_they_do_not() {
         let latencies = Latencies::default();
-        let mut pace = Pace::new(&latencies);
+        let mut throttle = Throttle::new(&latencies);
         let mut second = |fast: u64, slow: u64| {
             note(&latencies, fast, 1);
             note(&latencies, slow, 30);
-            pace.follow(&latencies, true, LIMIT, MOST);
-            pace.bytes_per_s()
+            throttle.follow(&latencies, true, LIMIT, MOST);
+            throttle.bytes_per_s()
         };
         assert_eq!([second(0, 0), second(1_000, 0)], [FIRST_BYTES_PER_S * 2, FIRST_BYTES_PER_S * 4]);
         assert_eq!([second(990, 10), second(990, 10)], [MOST / 2, MOST], "just a hundredth");
@@ -103,11 +103,11 @@ mod tests {
     #[test]
     fn a_few_slow_commands_of_a_quiet_node_say_nothing() {
         let latencies = Latencies::default();
-        let mut pace = Pace::new(&latencies);
+        let mut throttle = Throttle::new(&latencies);
         note(&latencies, 50, 1);
         note(&latencies, 49, 100);
-        pace.follow(&latencies, true, LIMIT, MOST);
-        assert_eq!(pace.bytes_per_s(), FIRST_BYTES_PER_S * 2);
+        throttle.follow(&latencies, true, LIMIT, MOST);
+        assert_eq!(throttle.bytes_per_s(), FIRST_BYTES_PER_S * 2);
     }
 
     /// The story: copying held up a node so much that it answered five commands a second, and went on as fast as it could;
@@ -115,11 +115,11 @@ mod tests {
     #[test]
     fn a_node_that_is_held_up_copies_more_slowly_though_it_answers_few_or_none() {
         let latencies = Latencies::default();
-        let mut pace = Pace::new(&latencies);
+        let mut throttle = Throttle::new(&latencies);
         let mut second = |slow: u64| {
             note(&latencies, slow, 800);
-            pace.follow(&latencies, true, LIMIT, MOST);
-            pace.bytes_per_s()
+            throttle.follow(&latencies, true, LIMIT, MOST);
+            throttle.bytes_per_s()
         };
         assert_eq!(second(5), FIRST_BYTES_PER_S / 2);
         for _ in 1..QUIET_S {
@@ -133,10 +133,10 @@ mod tests {
     #[test]
     fn each_time_copying_begins_it_begins_slowly() {
         let latencies = Latencies::default();
-        let mut pace = Pace::new(&latencies);
+        let mut throttle = Throttle::new(&latencies);
         let mut second = |copied| {
-            pace.follow(&latencies, copied, LIMIT, MOST);
-            pace.bytes_per_s()
+            throttle.follow(&latencies, copied, LIMIT, MOST);
+            throttle.bytes_per_s()
         };
         assert_eq!([second(true), second(true)], [FIRST_BYTES_PER_S * 2, FIRST_BYTES_PER_S * 4]);
         assert_eq!(second(false), FIRST_BYTES_PER_S * 4, "a slow range may take a second");

@@ -20,7 +20,7 @@ use replica::{
 };
 use tokio::sync::oneshot;
 
-use crate::clients::admission::{Crowd, HELD_BYTES};
+use crate::clients::admission::{Admission, HELD_BYTES};
 use crate::command::procedures::Commands;
 use crate::error::Error;
 use crate::node::Node;
@@ -28,8 +28,8 @@ use crate::node::budget::Budget;
 use crate::node::mailbox::{FromPeer, ToWorker, worker_of};
 use crate::os::clock;
 use crate::peer::transit::HeldUp;
-use crate::peer::{Owed, PeerFrame};
-use crate::runtime::throttle::Pace;
+use crate::peer::{CreditGuard, PeerFrame};
+use crate::runtime::throttle::Throttle;
 use crate::runtime::worker::bulk::Bulk;
 use crate::runtime::worker::gather::Gather;
 use crate::runtime::worker::settings::settings;
@@ -40,9 +40,9 @@ const TURN_MESSAGES: usize = 512;
 
 /// Held by a worker: if it panics, as an application's own code may, the process ends. Its share of the partitions would
 /// answer nobody, while the others take the node for well.
-pub(crate) struct Vital;
+pub(crate) struct AbortOnPanic;
 
-impl Drop for Vital {
+impl Drop for AbortOnPanic {
     fn drop(&mut self) {
         if std::thread::panicking() {
             tracing::error!(
@@ -92,13 +92,13 @@ pub struct Worker {
     answered: VecDeque<(Rc<Gather>, usize, Answer)>,
     settling: bool,
     /// What other nodes have sent in this turn, and all that came while the disk is behind.
-    owed: Vec<Owed>,
+    owed: Vec<CreditGuard>,
     bulk: Bulk,
     /// Requests that wait for memory, in the order of their arrival.
     put_off: VecDeque<PutOff>,
     /// For when there is a timer for what the core has to do next.
     timed_ms: Option<u64>,
-    pace: Pace,
+    throttle: Throttle,
     ticks: u64,
     /// What it kept for owners that did not answer, last.
     standing_bytes: u64,
@@ -106,7 +106,7 @@ pub struct Worker {
 
 /// A worker as its connections hold it, with the commands that they have under way there.
 #[derive(Clone)]
-pub struct WorkerRef(Rc<RefCell<Worker>>, Rc<Crowd>);
+pub struct WorkerRef(Rc<RefCell<Worker>>, Rc<Admission>);
 
 impl Worker {
     fn new(index: usize, node: Arc<Node>) -> Result<Self, Error> {
@@ -117,7 +117,7 @@ impl Worker {
         let core =
             core.map(|core| core.with_procedures(Arc::new(Commands::of(&node))).with_scales(node.scales.clone()));
         let core = core.map_err(|why| Error::DamagedData { path: node.options.data.clone(), why: why.to_string() })?;
-        let pace = Pace::new(&node.latencies);
+        let throttle = Throttle::new(&node.latencies);
         Ok(Self {
             index,
             core,
@@ -134,7 +134,7 @@ impl Worker {
             bulk: Bulk::default(),
             put_off: VecDeque::new(),
             timed_ms: None,
-            pace,
+            throttle,
             ticks: 0,
             standing_bytes: 0,
         })
@@ -155,7 +155,7 @@ impl Worker {
     /// Handles an event; what it writes may be known to be one client's.
     fn handle_at(&mut self, now: Now, event: Event, writer: Option<u64>) {
         // Also in tasks of connections, whose runtime bears a panic.
-        let _vital = Vital;
+        let _abort_on_panic = AbortOnPanic;
         let mut actions = std::mem::take(&mut self.actions);
         self.core.handle(now, event, &self.disk, &mut actions);
         for action in actions.drain(..) {
@@ -370,7 +370,7 @@ impl WorkerRef {
 
     /// The commands that clients have under way here.
     #[must_use]
-    pub fn crowd(&self) -> &Rc<Crowd> {
+    pub fn crowd(&self) -> &Rc<Admission> {
         &self.1
     }
 

@@ -251,7 +251,7 @@ impl Node {
         on_progress: impl FnMut(&Sweep),
     ) -> Result<Mapped, Failure> {
         let job = Job { pattern: None, what: What::Own(job.into()) };
-        let sweep = self.carry_out(&job, on_progress).await?;
+        let sweep = self.execute(&job, on_progress).await?;
         Ok(sweep.results().map(|(name, value)| (name.clone(), value.clone())).collect())
     }
 }

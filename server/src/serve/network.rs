@@ -20,7 +20,7 @@ use crate::node::mailbox::ToWorker;
 use crate::node::ready::{CONTACT_TIME, wait_for_contact, wait_for_decisions};
 use crate::os::file_limit;
 use crate::runtime::{dial, listen};
-use crate::serve::tasks::{self, beat, look_after_certificates};
+use crate::serve::tasks;
 
 /// What a client of another machine is told where it may not be.
 const DENIED: &[u8] = b"-DENIED this node asks for no password and so takes connections of its own machine only: \
@@ -50,9 +50,7 @@ pub(crate) async fn start_network(node: &Arc<Node>, network: Network) -> Result<
     let peers = tokio::net::TcpListener::from_std(peers).map_err(Error::Thread)?;
     tokio::task::spawn_local(listen::accept(peers, Arc::clone(node)));
     tokio::task::spawn_local(dial::keep_links(wanted, Arc::clone(node), peer_address));
-    tokio::task::spawn_local(beat(Arc::clone(node)));
-    tokio::task::spawn_local(tasks::announce(Arc::clone(node)));
-    tokio::task::spawn_local(look_after_certificates(Arc::clone(node)));
+    tasks::start_on_worker(node);
     if let Some(place) = &node.options.join {
         join(place, node, peer_address).await?;
     }
@@ -88,8 +86,8 @@ async fn join(place: &Place, node: &Node, own: SocketAddr) -> Result<(), Error> 
     tokio::select! {
         found = dial::find(place, node, own) => match found {
             Ok((other, address)) => {
-                if let Some(nameplate) = node.nameplate.as_ref().filter(|_| node.joins_afresh) {
-                    let forgotten = nameplate.forget_one_slot();
+                if let Some(node_file) = node.node_file.as_ref().filter(|_| node.joins_afresh) {
+                    let forgotten = node_file.forget_one_slot();
                     forgotten.map_err(|why| Error::Directory(node.options.data.clone(), why))?;
                 }
                 node.peers.connect(other, address, node.now_ms());

@@ -9,7 +9,6 @@ use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 use std::path::Path;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
 
 use replica::{Actor, Batch, BatchSeq, Core, Decisions, Members, PartitionId, PartitionSet, Presence, Settings};
 
@@ -19,12 +18,7 @@ use crate::node::Node;
 use crate::storage::disk::Disk;
 use crate::storage::engine::{self, EVERYTHING, Engine, EngineError, EngineKind, Loss, Mended, Sync, Wanted};
 use crate::storage::identity::{self, DECISIONS, IDENTITY, Identity, MEMBERS};
-use crate::storage::node_file::{Nameplate, Plate};
-
-/// How far behind the nameplate may be: what others hold by then is taken from it, if the records are damaged.
-const PLATE_TIME: Duration = Duration::from_millis(100);
-/// How often a node that is filled again says how far it is.
-const PROGRESS_TIME: Duration = Duration::from_secs(2);
+use crate::storage::node_file::{NodeFile, NodeMetadata};
 
 /// How many keys are named that have lost something.
 const NAMED_KEYS: usize = 20;
@@ -36,7 +30,7 @@ pub(crate) struct Opened {
     pub(crate) decisions: Decisions,
     pub(crate) records: Arc<dyn Engine>,
     /// If there is a directory for it.
-    pub(crate) nameplate: Option<Nameplate>,
+    pub(crate) node_file: Option<NodeFile>,
     /// Were they damaged, so that others have to fill some?
     pub(crate) is_refilled: bool,
 }
@@ -47,9 +41,9 @@ pub(crate) fn open(options: &ServeOptions) -> Result<Opened, Error> {
     if options.is_in_memory() {
         let records = engine::open(EngineKind::Memory, &options.data)?;
         let (identity, decisions) = (Identity::fresh().next(), Decisions::default());
-        return Ok(Opened { identity, members: None, decisions, records, nameplate: None, is_refilled: false });
+        return Ok(Opened { identity, members: None, decisions, records, node_file: None, is_refilled: false });
     }
-    let (plate, unreadable) = match Nameplate::read(&options.data) {
+    let (plate, unreadable) = match NodeFile::read(&options.data) {
         Ok(plate) => (plate, None),
         Err(Error::DamagedData { why, .. }) => (None, Some(why)),
         Err(why) => return Err(why),
@@ -121,7 +115,7 @@ fn begin(
     options: &ServeOptions,
     records: Arc<dyn Engine>,
     (kept, members, decisions): Own,
-    plate: Option<&Plate>,
+    plate: Option<&NodeMetadata>,
 ) -> Result<Opened, Error> {
     let last = match (kept, plate.map(|plate| plate.identity)) {
         (Some(kept), Some(named)) if kept.node != named.node => {
@@ -135,20 +129,20 @@ fn begin(
     // Each is written at other times than the other.
     let named = plate.and_then(|plate| plate.members.clone());
     let members = named.into_iter().chain(members).max_by_key(Members::version);
-    let nameplate = Nameplate::write(&options.data, Plate { identity, members: members.clone() })?;
+    let node_file = NodeFile::write(&options.data, NodeMetadata { identity, members: members.clone() })?;
     let is_refilled = engine::is_refilled(options.engine, &options.data);
     let encoded = identity::encode(&identity);
     let mut edits = std::iter::once((IDENTITY, Some(encoded.as_slice())));
     records.write(&mut edits, Sync::Disk).map_err(|why| Error::of_records(&options.data, why))?;
-    Ok(Opened { identity, members, decisions, records, nameplate: Some(nameplate), is_refilled })
+    Ok(Opened { identity, members, decisions, records, node_file: Some(node_file), is_refilled })
 }
 
-fn recover(options: &ServeOptions, path: &Path, why: &str, plate: Plate) -> Result<Opened, Error> {
+fn recover(options: &ServeOptions, path: &Path, why: &str, plate: NodeMetadata) -> Result<Opened, Error> {
     tracing::warn!("the data in {} is damaged: {why}", path.display());
     let damaged = plate.identity.incarnation;
     let identity = plate.identity.next();
     // Before anything else: whatever comes of this, the next attempt has another name again.
-    Nameplate::write(&options.data, Plate { identity, members: plate.members.clone() })?;
+    NodeFile::write(&options.data, NodeMetadata { identity, members: plate.members.clone() })?;
     let is_set_aside = !engine::is_refilled(options.engine, &options.data);
     let kept = partitions_to_mend(options.when_damaged, &plate, is_set_aside);
     let is_any_kept = PartitionId::all().any(|partition| kept.contains(partition));
@@ -175,9 +169,9 @@ fn recover(options: &ServeOptions, path: &Path, why: &str, plate: Plate) -> Resu
         })?;
     say(&mended, identity, is_any_kept, is_refilled);
     let records = engine::open(options.engine, &options.data)?;
-    let nameplate = Nameplate::write(&options.data, Plate { identity, members: members.clone() })?;
+    let node_file = NodeFile::write(&options.data, NodeMetadata { identity, members: members.clone() })?;
     let (.., decisions) = own_records(records.as_ref()).map_err(|why| Error::of_records(&options.data, why))?;
-    Ok(Opened { identity, members, decisions, records, nameplate: Some(nameplate), is_refilled })
+    Ok(Opened { identity, members, decisions, records, node_file: Some(node_file), is_refilled })
 }
 
 fn say(mended: &Mended, identity: Identity, is_any_kept: bool, is_refilled: bool) {
@@ -211,7 +205,7 @@ fn user_key(record: &[u8]) -> Option<String> {
 
 /// The partitions whose records are kept, as far as they can be read. Those that an earlier start has set aside may have
 /// been put back.
-fn partitions_to_mend(when: WhenDamaged, plate: &Plate, is_set_aside: bool) -> PartitionSet {
+fn partitions_to_mend(when: WhenDamaged, plate: &NodeMetadata, is_set_aside: bool) -> PartitionSet {
     let Some(members) = &plate.members else { return PartitionSet::all() };
     let me = plate.identity.node;
     let Some(own) = members.nodes.get(&me) else { return PartitionSet::all() };
@@ -304,34 +298,8 @@ fn introduce(partition: PartitionId, identity: Identity, records: &Arc<dyn Engin
     Ok(!names.is_empty())
 }
 
-/// Keeps the members on the nameplate, and says how far a node is that has to be filled again.
-pub(crate) fn keep_nameplate(node: &Arc<Node>, is_refilled: bool) -> Result<(), Error> {
-    if node.options.is_in_memory() {
-        return Ok(());
-    }
-    let node = Arc::clone(node);
-    let put = |node: &Node| {
-        if !node.is_yet_to_join() {
-            let members = node.view().members.clone();
-            node.keep_plate(|plate| plate.members = Some(members));
-        }
-    };
-    put(&node);
-    let keep = move || {
-        let mut said_at = is_refilled.then(Instant::now);
-        loop {
-            std::thread::sleep(PLATE_TIME);
-            put(&node);
-            if said_at.is_some_and(|at| at.elapsed() >= PROGRESS_TIME) {
-                said_at = say_progress(&node).then(Instant::now);
-            }
-        }
-    };
-    std::thread::Builder::new().name("nameplate".to_owned()).spawn(keep).map(drop).map_err(Error::Thread)
-}
-
-/// Is there more to come?
-fn say_progress(node: &Node) -> bool {
+/// Logs how far the bootstrap after a recovery is, and returns whether it still goes on.
+pub(super) fn log_progress(node: &Node) -> bool {
     let view = node.view();
     let mine = PartitionId::all().map(|partition| view.replicas(partition));
     let (filling, serving) = mine.fold((0, 0), |(filling, serving), replicas| {

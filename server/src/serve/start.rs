@@ -6,7 +6,8 @@ use std::sync::{Arc, Mutex, RwLock, mpsc};
 use std::time::Instant;
 
 use replica::{
-    Actor, Cluster, ClusterId, Decisions, Incarnation, Member, Members, NoProcedures, PartitionSet, Procedures, Scales,
+    Actor, Cluster, ClusterId, Decisions, Incarnation, Member, Members, NoProcedures, PartitionSet, Procedures,
+    ReadBudget,
 };
 use socket2::{Domain, SockRef, Socket, Type};
 use tokio::runtime::Builder;
@@ -25,7 +26,7 @@ use crate::clients::tracking::Tracking;
 use crate::command::dispatch;
 use crate::config::{Config, Placement, ServeOptions, check_label};
 use crate::error::Error;
-use crate::http::{self, Door};
+use crate::http::{self, Listener};
 use crate::keyspace::buckets::Buckets;
 use crate::keyspace::cursors::Cursors;
 use crate::keyspace::functions::Functions;
@@ -39,16 +40,17 @@ use crate::net::tls::Certificates;
 use crate::node::drain::Drain;
 use crate::node::holdings::Holdings;
 use crate::node::mailbox::ToWorker;
+use crate::node::tasks::Tasks;
 use crate::node::{Node, Running};
 use crate::peer::Peers;
 use crate::runtime::connection;
 use crate::runtime::worker::{self, event_loop};
 use crate::serve::network::{Network, start_network};
 use crate::serve::recovery;
-use crate::serve::tasks::scrub_files;
+use crate::serve::tasks;
 use crate::storage::disk::{self, Disk, Durability};
 use crate::storage::identity::{self, Identity};
-use crate::storage::node_file::Nameplate;
+use crate::storage::node_file::NodeFile;
 use crate::storage::scrub::Scrubs;
 use crate::telemetry::latency::Latencies;
 use crate::telemetry::slow_log::SlowLog;
@@ -103,7 +105,7 @@ impl Node {
 
         let workers = usize::from(options.workers.unwrap_or_else(default_workers));
         let (inboxes, outlets): (Vec<_>, Vec<_>) = (0..workers).map(|_| unbounded_channel()).unzip();
-        let Opened { identity, members, decisions, disk, has_keys, nameplate, is_refilled } = open(&options, &inboxes)?;
+        let Opened { identity, members, decisions, disk, has_keys, node_file, is_refilled } = open(&options, &inboxes)?;
         for door in [&clients, &peers].into_iter().chain(&pages).chain(&secret).chain(&secret_pages) {
             let at = address(door)?;
             SockRef::from(door).listen(WAITING_CONNECTIONS).map_err(|why| Error::Listen(at, why))?;
@@ -119,9 +121,9 @@ impl Node {
         } else {
             members
         };
-        if let Some(nameplate) = nameplate.as_ref().filter(|_| options.alone) {
+        if let Some(node_file) = node_file.as_ref().filter(|_| options.alone) {
             // Before the records: of two lists the later one counts at the next start.
-            let kept = nameplate.change(|plate| plate.members.clone_from(&members));
+            let kept = node_file.change(|plate| plate.members.clone_from(&members));
             kept.map_err(|why| Error::Directory(options.data.clone(), why))?;
         }
         let joins_afresh = options.join.is_some() && members.as_ref().is_none_or(|members| members.nodes.len() < 2);
@@ -140,7 +142,7 @@ impl Node {
         // What a node decided while it was alone is nothing to those it joins.
         let members = members.map(|kept| if joins_afresh { Members::new(kept.replicas, kept.nodes) } else { kept });
         let mut decisions = if joins_afresh { Decisions::default() } else { decisions };
-        let had_one_slot = nameplate.as_ref().is_some_and(Nameplate::has_one_slot);
+        let had_one_slot = node_file.as_ref().is_some_and(NodeFile::has_one_slot);
         let has_one_slot = had_one_slot && !joins_afresh;
         if options.join.is_none() && members.as_ref().is_none_or(|members| members.nodes.len() < 2) {
             let by = Actor { node: identity.node, incarnation: identity.incarnation };
@@ -152,7 +154,7 @@ impl Node {
         }
         let cluster = Cluster::new(identity.node, member, members, options.replicas);
         let cluster = cluster.with_decisions(decisions).with_automatic_layouts();
-        let joined_in = nameplate.as_ref().map(|nameplate| nameplate.joined_in(joins, moved_from.is_some()));
+        let joined_in = node_file.as_ref().map(|node_file| node_file.joined_in(joins, moved_from.is_some()));
         let joined_in = joined_in.transpose().map_err(|why| Error::Directory(options.data.clone(), why))?;
         let cluster = cluster.joined_in(joined_in.unwrap_or(Incarnation(0)));
         let cluster = match options.placement {
@@ -185,7 +187,7 @@ impl Node {
             stop: tokio::sync::Notify::new(),
             drain: Drain::default(),
             latencies: Latencies::default(),
-            scales: Scales::default(),
+            scales: ReadBudget::default(),
             last_given: LastGiven::default(),
             searches: Searches::default(),
             cursors: Cursors::new(identity.node, identity.incarnation),
@@ -204,19 +206,19 @@ impl Node {
             cluster: Mutex::new(cluster),
             busy: (0..workers).map(|_| AtomicBool::new(false)).collect(),
             scrubs: Scrubs::new(workers),
+            tasks: Tasks::default(),
             inboxes,
             options,
-            nameplate,
+            node_file,
             _lock: lock,
         });
         node.with_cluster(|cluster, _, out| cluster.start(out));
         // What a node begins with is no change that would be written.
         node.keep_members();
         node.keep_decisions();
-        recovery::keep_nameplate(&node, is_refilled)?;
-        scrub_files(Arc::clone(&node))?;
-        let plain_pages = pages.map(|listener| Door { listener, by_tls: false });
-        let secret_pages = secret_pages.map(|listener| Door { listener, by_tls: true });
+        tasks::start_threads(&node, is_refilled)?;
+        let plain_pages = pages.map(|listener| Listener { listener, by_tls: false });
+        let secret_pages = secret_pages.map(|listener| Listener { listener, by_tls: true });
         let opens = http::start(&node, plain_pages.into_iter().chain(secret_pages).collect())?;
         start_threads(&node, outlets, Network { clients, secret, peers, wanted, peer_address, moved_from })?;
         // Nobody hears it where no HTTP is spoken.
@@ -262,13 +264,13 @@ struct Opened {
     decisions: Decisions,
     disk: Disk,
     has_keys: bool,
-    nameplate: Option<Nameplate>,
+    node_file: Option<NodeFile>,
     is_refilled: bool,
 }
 
 /// Opens the disk, with this run's incarnation on it; or memory in its place.
 fn open(options: &ServeOptions, inboxes: &[UnboundedSender<ToWorker>]) -> Result<Opened, Error> {
-    let recovery::Opened { identity, members, decisions, records, nameplate, is_refilled } = recovery::open(options)?;
+    let recovery::Opened { identity, members, decisions, records, node_file, is_refilled } = recovery::open(options)?;
     // Only who joins others wants to know.
     let has_keys = options.join.is_some()
         && disk::has_keys(records.as_ref()).map_err(|why| Error::of_records(&options.data, why))?;
@@ -281,7 +283,7 @@ fn open(options: &ServeOptions, inboxes: &[UnboundedSender<ToWorker>]) -> Result
     // Nobody waits for what is never on disk.
     let durability = if options.is_in_memory() { Durability::None } else { options.durability };
     let disk = Disk::start(records, durability, on_progress)?;
-    Ok(Opened { identity, members, decisions, disk, has_keys, nameplate, is_refilled })
+    Ok(Opened { identity, members, decisions, disk, has_keys, node_file, is_refilled })
 }
 
 fn start_threads(node: &Arc<Node>, outlets: Vec<UnboundedReceiver<ToWorker>>, network: Network) -> Result<(), Error> {
@@ -292,7 +294,7 @@ fn start_threads(node: &Arc<Node>, outlets: Vec<UnboundedReceiver<ToWorker>>, ne
         let (node, started, network) = (Arc::clone(node), started.clone(), network.take());
         let thread = std::thread::Builder::new().name(format!("worker-{index}"));
         let body = move || {
-            let _vital = worker::Vital;
+            let _abort_on_panic = worker::AbortOnPanic;
             let runtime = match Builder::new_current_thread().enable_all().build() {
                 Ok(runtime) => runtime,
                 Err(why) => return drop(started.send(Err(Error::Thread(why)))),

@@ -1,99 +1,251 @@
-//! The node's background tasks.
+//! The node's background tasks. Each waits for its next round and then runs it; `DOT.STATUS` shows their state.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use replica::{BEAT_MS, PartitionId, Presence, Settings};
-use tokio::time::{Instant, MissedTickBehavior, interval, sleep_until};
+use async_trait::async_trait;
+use replica::{HEARTBEAT_MS, PartitionId, Presence, Settings};
+use tokio::runtime::Builder;
+use tokio::time::{Instant, Interval, MissedTickBehavior, interval, sleep, sleep_until};
 
 use crate::error::Error;
 use crate::net::tls::certificates::{DAY, warning};
 use crate::node::Node;
+use crate::serve::recovery;
 use crate::storage::engine::EngineError;
 
-/// Has the files read when a scrub is asked for, and as often and as slowly as a worker reads its records. (At the start
-/// they have just been.)
-pub(crate) fn scrub_files(node: Arc<Node>) -> Result<(), Error> {
-    let Settings { scrub_every_ms, scrub_bytes_per_s, .. } = Settings::default();
-    let mut pace = move |bytes| std::thread::sleep(Duration::from_secs_f64(bytes as f64 / scrub_bytes_per_s as f64));
-    let reading = move || {
-        loop {
-            node.scrubs.rest(Duration::from_millis(scrub_every_ms));
-            match node.disk.scrub(&mut pace) {
-                // The engine has said so, and remembers it.
-                Ok(()) | Err(EngineError::Damaged(_)) => {}
-                Err(why) => tracing::error!("the scrub could not read the files of the records: {why}"),
-            }
-            *node.scrubs.reads_files() = false;
-        }
-    };
-    std::thread::Builder::new().name("scrub".to_owned()).spawn(reading).map(drop).map_err(Error::Thread)
+/// Work that a node repeats for as long as it runs.
+#[async_trait]
+trait Task: Send {
+    /// Its name in `DOT.STATUS`.
+    fn name(&self) -> &'static str;
+
+    /// Returns when the next round is due.
+    async fn wait(&mut self, node: &Node);
+
+    /// Runs one round. An error is shown in `DOT.STATUS` until the next round; logging it is up to the task.
+    async fn run(&mut self, node: &Arc<Node>) -> Result<(), String>;
 }
 
-/// Takes what files are replaced by, and warns of what runs out, until the process ends.
-pub(crate) async fn look_after_certificates(node: Arc<Node>) {
-    if !node.certificates.has_files() {
-        return;
-    }
-    let mut looks = interval(LOOK_TIME);
-    looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    let mut said: Option<Instant> = None;
+async fn repeat(mut task: Box<dyn Task>, node: Arc<Node>) {
+    let name = task.name();
     loop {
-        looks.tick().await;
-        match node.certificates.renew() {
-            Ok(false) => {}
-            Ok(true) => {
-                tracing::info!("the certificates were read again: who connects from now on is shown the new ones");
-                said = None;
-            }
-            Err(why) => tracing::warn!("{why}; the node goes on with the certificates it has"),
-        }
-        if said.is_none_or(|said| said.elapsed() >= DAY) {
-            said = Some(Instant::now());
-            node.certificates.run_out().iter().filter_map(warning).for_each(|warning| tracing::warn!("{warning}"));
-        }
+        node.tasks.update(name, |state| state.is_running = false);
+        task.wait(&node).await;
+        node.tasks.update(name, |state| state.is_running = true);
+        let error = task.run(&node).await.err();
+        let finished = Some(std::time::Instant::now());
+        node.tasks
+            .update(name, |state| (state.rounds, state.finished, state.error) = (state.rounds + 1, finished, error));
     }
 }
 
-/// How often it is looked whether a file was replaced.
-const LOOK_TIME: Duration = Duration::from_secs(5);
+/// Starts the tasks that never block, on the current runtime.
+pub(super) fn start_on_worker(node: &Arc<Node>) {
+    let mut tasks: Vec<Box<dyn Task>> = vec![
+        Box::new(Heartbeat(every(Duration::from_millis(HEARTBEAT_MS)))),
+        Box::new(Announce { next: Instant::now() }),
+    ];
+    if node.certificates.has_files() {
+        tasks.push(Box::new(Certificates { checks: every(Certificates::CHECK_TIME), warned: None, error: None }));
+    }
+    tasks.into_iter().for_each(|task| drop(tokio::task::spawn_local(repeat(task, Arc::clone(node)))));
+}
 
-/// Says what has changed, as long as the node runs.
-pub(crate) async fn announce(node: Arc<Node>) {
-    let mut next = Instant::now();
-    loop {
+/// Starts the tasks that block on files, each on a thread of its own. `is_refilled`: other nodes bootstrap this one after
+/// a recovery.
+pub(super) fn start_threads(node: &Arc<Node>, is_refilled: bool) -> Result<(), Error> {
+    let mut tasks: Vec<Box<dyn Task>> = vec![Box::new(FileScrub)];
+    if !node.options.is_in_memory() {
+        SaveNodeFile::save(node);
+        tasks.push(Box::new(SaveNodeFile { logged: is_refilled.then(Instant::now) }));
+    }
+    tasks
+        .into_iter()
+        .try_for_each(|task| {
+            let (runtime, node) = (Builder::new_current_thread().enable_time().build()?, Arc::clone(node));
+            std::thread::Builder::new()
+                .name(task.name().to_owned())
+                .spawn(move || runtime.block_on(repeat(task, node)))
+                .map(drop)
+        })
+        .map_err(Error::Thread)
+}
+
+fn every(period: Duration) -> Interval {
+    let mut ticks = interval(period);
+    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    ticks
+}
+
+/// Sends heartbeats and drives the failure detector.
+struct Heartbeat(Interval);
+
+#[async_trait]
+impl Task for Heartbeat {
+    fn name(&self) -> &'static str {
+        "heartbeat"
+    }
+
+    async fn wait(&mut self, _: &Node) {
+        self.0.tick().await;
+    }
+
+    async fn run(&mut self, node: &Arc<Node>) -> Result<(), String> {
+        node.with_cluster(|cluster, now, out| {
+            // A heartbeat would undo the notice that this node is leaving.
+            if !node.drain.is_leaving() {
+                cluster.tick(now, out);
+            }
+        });
+        Ok(())
+    }
+}
+
+/// Tells the cluster which partitions this node has bootstrapped or dropped, in batches.
+struct Announce {
+    /// The earliest time for the next batch.
+    next: Instant,
+}
+
+impl Announce {
+    /// Changes are collected for at least this long.
+    const GATHER_TIME: Duration = Duration::from_millis(20);
+    /// The shortest time between two batches.
+    const PACE: Duration = Duration::from_millis(250);
+}
+
+#[async_trait]
+impl Task for Announce {
+    fn name(&self) -> &'static str {
+        "announce-partitions"
+    }
+
+    async fn wait(&mut self, node: &Node) {
         node.holdings.has_changed.notified().await;
-        sleep_until(next.max(Instant::now() + GATHER_TIME)).await;
-        next = Instant::now() + PACE;
+        sleep_until(self.next.max(Instant::now() + Self::GATHER_TIME)).await;
+    }
+
+    async fn run(&mut self, node: &Arc<Node>) -> Result<(), String> {
+        self.next = Instant::now() + Self::PACE;
         let changed = node.holdings.take();
         node.with_cluster(|cluster, now, out| {
-            let living = cluster.view().placement;
-            let counts = |by: &Option<u64>| by.is_none_or(|placement| placement == living);
+            let current = cluster.view().placement;
+            let counts = |by: &Option<u64>| by.is_none_or(|placement| placement == current);
             for to in [Presence::Out, Presence::In] {
                 let of = changed.iter().filter(|(_, (what, by))| *what == to && counts(by));
                 let partitions: Vec<PartitionId> = of.map(|(partition, _)| *partition).collect();
                 cluster.set_filled(&partitions, to, now, out);
             }
         });
+        Ok(())
     }
 }
 
-/// How long words are gathered at least.
-const GATHER_TIME: Duration = Duration::from_millis(20);
+/// Reloads certificates whose files were replaced, and warns daily of those that expire soon.
+struct Certificates {
+    checks: Interval,
+    warned: Option<Instant>,
+    /// Why the files as they are now could not be loaded.
+    error: Option<String>,
+}
 
-/// How often they are said at most.
-const PACE: Duration = Duration::from_millis(250);
+impl Certificates {
+    const CHECK_TIME: Duration = Duration::from_secs(5);
+}
 
-pub(super) async fn beat(node: Arc<Node>) {
-    let mut beats = tokio::time::interval(Duration::from_millis(BEAT_MS));
-    beats.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
-    loop {
-        beats.tick().await;
-        node.with_cluster(|cluster, now, out| {
-            // Nobody is told that it is there once the others have been told that it goes.
-            if !node.drain.is_leaving() {
-                cluster.tick(now, out);
+#[async_trait]
+impl Task for Certificates {
+    fn name(&self) -> &'static str {
+        "certificates"
+    }
+
+    async fn wait(&mut self, _: &Node) {
+        self.checks.tick().await;
+    }
+
+    async fn run(&mut self, node: &Arc<Node>) -> Result<(), String> {
+        match node.certificates.renew() {
+            Ok(false) => {}
+            Ok(true) => {
+                tracing::info!("reloaded the certificates: new connections use them");
+                (self.warned, self.error) = (None, None);
             }
-        });
+            Err(why) => {
+                tracing::warn!("{why}; keeping the current certificates");
+                self.error = Some(why.to_string());
+            }
+        }
+        if self.warned.is_none_or(|warned| warned.elapsed() >= DAY) {
+            self.warned = Some(Instant::now());
+            node.certificates.run_out().iter().filter_map(warning).for_each(|warning| tracing::warn!("{warning}"));
+        }
+        self.error.clone().map_or(Ok(()), Err)
+    }
+}
+
+/// Verifies the engine's files on request, and as often and as slowly as the workers scrub their records.
+struct FileScrub;
+
+#[async_trait]
+impl Task for FileScrub {
+    fn name(&self) -> &'static str {
+        "file-scrub"
+    }
+
+    async fn wait(&mut self, node: &Node) {
+        // Opening the engine has just verified the files.
+        node.scrubs.rest(Duration::from_millis(Settings::default().scrub_every_ms));
+    }
+
+    async fn run(&mut self, node: &Arc<Node>) -> Result<(), String> {
+        let bytes_per_s = Settings::default().scrub_bytes_per_s as f64;
+        let scrubbed =
+            node.disk.scrub(&mut |bytes| std::thread::sleep(Duration::from_secs_f64(bytes as f64 / bytes_per_s)));
+        match &scrubbed {
+            // The engine logs damage, and remembers it.
+            Ok(()) | Err(EngineError::Damaged(_)) => {}
+            Err(why) => tracing::error!("the scrub could not read the data files: {why}"),
+        }
+        *node.scrubs.reads_files() = false;
+        scrubbed.map_err(|why| why.to_string())
+    }
+}
+
+/// Keeps the member list in the node file current, and logs the progress of a bootstrap after a recovery.
+struct SaveNodeFile {
+    /// When progress was last logged, while there is any to log.
+    logged: Option<Instant>,
+}
+
+impl SaveNodeFile {
+    /// How stale the node file may be. A recovery reads from it which partitions other nodes hold.
+    const SAVE_TIME: Duration = Duration::from_millis(100);
+    const LOG_TIME: Duration = Duration::from_secs(2);
+
+    fn save(node: &Node) {
+        if !node.is_yet_to_join() {
+            let members = node.view().members.clone();
+            node.save_metadata(|metadata| metadata.members = Some(members));
+        }
+    }
+}
+
+#[async_trait]
+impl Task for SaveNodeFile {
+    fn name(&self) -> &'static str {
+        "node-file"
+    }
+
+    async fn wait(&mut self, _: &Node) {
+        sleep(Self::SAVE_TIME).await;
+    }
+
+    async fn run(&mut self, node: &Arc<Node>) -> Result<(), String> {
+        Self::save(node);
+        if self.logged.is_some_and(|at| at.elapsed() >= Self::LOG_TIME) {
+            self.logged = recovery::log_progress(node).then(Instant::now);
+        }
+        Ok(())
     }
 }

@@ -33,7 +33,7 @@ use replica::StoreError;
 
 use crate::error::Error;
 use crate::storage::engine::checked::Checked;
-use crate::storage::engine::high_water::Ledger;
+use crate::storage::engine::high_water::HighWater;
 use crate::storage::engine::long_keys::LongKeys;
 
 pub use repair::{Complete, Mended, Wanted, mend};
@@ -238,7 +238,7 @@ pub fn open(kind: EngineKind, directory: &Path) -> Result<Arc<dyn Engine>, Error
     if std::fs::remove_dir(&path).is_ok() || !path.exists() {
         make(kind, directory, &path)?;
     }
-    let ledger = Ledger::open(&path)?;
+    let ledger = HighWater::open(&path)?;
     let opened = open_checked(kind, &path, ledger);
     opened.map(|engine| LongKeys::over(Arc::new(engine))).map_err(|error| Error::of_records(&path, error))
 }
@@ -249,7 +249,7 @@ fn make(kind: EngineKind, directory: &Path, path: &Path) -> Result<(), Error> {
     let draft = beside(path, ".new");
     let io_failed = |why| Error::Directory(path.to_owned(), why);
     unreadable::remove(&draft).map_err(io_failed)?;
-    let ledger = Ledger::create(&draft)?;
+    let ledger = HighWater::create(&draft)?;
     open_raw(kind, &draft)
         .and_then(|engine| Checked::open(engine, ledger, &draft))
         .map_err(|error| Error::of_records(path, error))?;
@@ -282,7 +282,7 @@ pub(crate) fn set_filled(kind: EngineKind, directory: &Path) -> Result<(), Error
     }
 }
 
-fn open_checked(kind: EngineKind, path: &Path, ledger: Ledger) -> Result<Checked, EngineError> {
+fn open_checked(kind: EngineKind, path: &Path, ledger: HighWater) -> Result<Checked, EngineError> {
     let entry = ledger.entry();
     if kind == EngineKind::Fjall {
         fjall::check(path, &entry)?;

@@ -2,7 +2,7 @@
 //! read knows under which names it must not write again, and who has what it held.
 //!
 //! ```text
-//! file `node`: version:1 Plate (postcard) crc32:4      big-endian; replaced as a whole
+//! file `node`: version:1 NodeMetadata (postcard) crc32:4      big-endian; replaced as a whole
 //! ```
 //! The incarnation in it is synced before the first event of that incarnation. The members in it may be a second old.
 
@@ -23,7 +23,7 @@ const ONE_SLOT: &str = "one-slot";
 
 /// What it says.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Plate {
+pub struct NodeMetadata {
     /// The node.
     pub identity: Identity,
     /// The members it knows.
@@ -31,17 +31,17 @@ pub struct Plate {
 }
 
 /// The file.
-pub struct Nameplate {
+pub struct NodeFile {
     directory: PathBuf,
-    plate: Mutex<Plate>,
+    plate: Mutex<NodeMetadata>,
 }
 
-impl Nameplate {
+impl NodeFile {
     /// What the file in a data directory says; nothing if there is none.
     ///
     /// # Errors
     /// [`Error::DamagedData`] if it does not match its checksum.
-    pub fn read(directory: &Path) -> Result<Option<Plate>, Error> {
+    pub fn read(directory: &Path) -> Result<Option<NodeMetadata>, Error> {
         let path = directory.join("node");
         let bytes = match std::fs::read(&path) {
             Ok(bytes) => bytes,
@@ -60,17 +60,17 @@ impl Nameplate {
     ///
     /// # Errors
     /// If it cannot be written.
-    pub fn write(directory: &Path, plate: Plate) -> Result<Self, Error> {
-        let nameplate = Self { directory: directory.to_owned(), plate: Mutex::new(plate.clone()) };
-        nameplate.put(&plate).map_err(|why| Error::of_records(directory, EngineError::from(why)))?;
-        Ok(nameplate)
+    pub fn write(directory: &Path, plate: NodeMetadata) -> Result<Self, Error> {
+        let node_file = Self { directory: directory.to_owned(), plate: Mutex::new(plate.clone()) };
+        node_file.put(&plate).map_err(|why| Error::of_records(directory, EngineError::from(why)))?;
+        Ok(node_file)
     }
 
     /// Changes it; returns when that is on disk.
     ///
     /// # Errors
     /// If it cannot be written.
-    pub fn change(&self, how: impl FnOnce(&mut Plate)) -> io::Result<()> {
+    pub fn change(&self, how: impl FnOnce(&mut NodeMetadata)) -> io::Result<()> {
         let plate = &mut *self.plate.lock().unwrap_or_else(PoisonError::into_inner);
         let before = plate.clone();
         how(plate);
@@ -118,7 +118,7 @@ impl Nameplate {
         self.replace(ONE_SLOT, b"")
     }
 
-    fn put(&self, plate: &Plate) -> io::Result<()> {
+    fn put(&self, plate: &NodeMetadata) -> io::Result<()> {
         let mut bytes = identity::encode(plate);
         bytes.extend(crc32fast::hash(&bytes).to_be_bytes());
         self.replace("node", &bytes)
@@ -142,9 +142,10 @@ mod tests {
     fn in_which_run_it_joined_is_known_until_it_moves() {
         let folder = tempfile::tempdir().unwrap();
         let start = |joins, moves| {
-            let before = Nameplate::read(folder.path()).unwrap().map_or_else(Identity::fresh, |plate| plate.identity);
-            let nameplate = Nameplate::write(folder.path(), Plate { identity: before.next(), members: None }).unwrap();
-            (nameplate.joined_in(joins, moves).unwrap(), nameplate.plate.lock().unwrap().identity.incarnation)
+            let before = NodeFile::read(folder.path()).unwrap().map_or_else(Identity::fresh, |plate| plate.identity);
+            let node_file =
+                NodeFile::write(folder.path(), NodeMetadata { identity: before.next(), members: None }).unwrap();
+            (node_file.joined_in(joins, moves).unwrap(), node_file.plate.lock().unwrap().identity.incarnation)
         };
         assert_eq!(start(false, false).0, Incarnation(0), "a directory of an earlier release does not say");
         let (joined, run) = start(true, false);
@@ -156,19 +157,19 @@ mod tests {
     #[test]
     fn it_reads_back_and_no_changed_bit_is_taken_for_a_name() {
         let folder = tempfile::tempdir().unwrap();
-        assert_eq!(Nameplate::read(folder.path()).unwrap(), None);
-        let plate = Plate { identity: Identity::fresh(), members: None };
-        let nameplate = Nameplate::write(folder.path(), plate.clone()).unwrap();
+        assert_eq!(NodeFile::read(folder.path()).unwrap(), None);
+        let plate = NodeMetadata { identity: Identity::fresh(), members: None };
+        let node_file = NodeFile::write(folder.path(), plate.clone()).unwrap();
         let next = plate.identity.next();
-        nameplate.change(|plate| plate.identity = next).unwrap();
-        assert_eq!(Nameplate::read(folder.path()).unwrap(), Some(Plate { identity: next, ..plate }));
+        node_file.change(|plate| plate.identity = next).unwrap();
+        assert_eq!(NodeFile::read(folder.path()).unwrap(), Some(NodeMetadata { identity: next, ..plate }));
         let path = folder.path().join("node");
         let bytes = std::fs::read(&path).unwrap();
         for bit in 0..bytes.len() * 8 {
             let mut flipped = bytes.clone();
             flipped[bit / 8] ^= 1 << (bit % 8);
             std::fs::write(&path, flipped).unwrap();
-            assert!(Nameplate::read(folder.path()).is_err(), "bit {bit}");
+            assert!(NodeFile::read(folder.path()).is_err(), "bit {bit}");
         }
     }
 }

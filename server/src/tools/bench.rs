@@ -313,7 +313,7 @@ impl Connection {
         };
         let mut connection = Self { stream, unread: Vec::new(), address: address.to_string() };
         if let Some(login) = address.login() {
-            connection.carry_out(&[login]).await?;
+            connection.execute(&[login]).await?;
         }
         Ok(connection)
     }
@@ -348,7 +348,7 @@ impl Connection {
         Ok(())
     }
 
-    async fn carry_out(&mut self, commands: &[Words]) -> Result<(), Error> {
+    async fn execute(&mut self, commands: &[Words]) -> Result<(), Error> {
         let mut out = Vec::new();
         commands.iter().for_each(|command| encode(command, &mut out));
         let mut refused = None;
@@ -394,7 +394,7 @@ impl Connection {
         let mut first = 0;
         while first < keys {
             let last = keys.min(first + at_once);
-            self.carry_out(&(first..last).map(&command).collect::<Vec<_>>()).await?;
+            self.execute(&(first..last).map(&command).collect::<Vec<_>>()).await?;
             bar.inc(last - first);
             first = last;
         }

@@ -9,8 +9,8 @@ use std::fmt::Write as _;
 
 use crdt::{Content, Decimal, Mark, Tally};
 use replica::{
-    Actor, Answer, ByteString, CellId, CellKind, Change, ClockNote, Cluster, ClusterId, Compared, Comparison, Context,
-    Cursor, Dot, Entry, Failure, Found, Gossip, Holder, Incarnation, KeyHash, KeyState, Medium, Member, Members,
+    AckLevel, Actor, Answer, ByteString, CellId, CellKind, Change, ClockNote, Cluster, ClusterId, Compared, Comparison,
+    Context, Cursor, Dot, Entry, Failure, Found, Gossip, Holder, Incarnation, KeyHash, KeyState, Member, Members,
     Message, MissingKeys, NodeId, Observed, Operation, OwnerReport, Part, PartitionId, PartitionSet, PeerEntropy,
     Place, Quorum, Read, Receipt, Request, Residual, Seen, StreamedRange, Ticket, Write, Written,
 };
@@ -144,7 +144,7 @@ fn laid_out() -> Members {
 /// A frame of each kind.
 fn frames() -> Vec<(&'static str, PeerFrame)> {
     let (partition, ticket, bytes) = (PartitionId::of_slot(48), Ticket(3), || b"cart".to_vec());
-    let receipt = Receipt { holders: vec![Holder { node: node(1), part: Part::Owner, medium: Medium::Disk }] };
+    let receipt = Receipt { holders: vec![Holder { node: node(1), part: Part::Owner, medium: AckLevel::Disk }] };
     let write =
         Request { quorum: Quorum::of(2), ..Request::new(partition, bytes(), Operation::Write(Write::Set(bytes()))) };
     let cells = Read::Cells(vec![CellId::value()]);
@@ -180,7 +180,8 @@ fn frames() -> Vec<(&'static str, PeerFrame)> {
     }
     for (name, content) in contents() {
         let entry = Some(Entry { at: causal::Hlc(7), content });
-        frames.push((name, core(Message::Delta(ticket, partition, Medium::Disk, vec![Change { entry, ..change() }]))));
+        frames
+            .push((name, core(Message::Delta(ticket, partition, AckLevel::Disk, vec![Change { entry, ..change() }]))));
     }
     frames.extend([
         ("verify-same", core(Message::Verify(partition, compared(Compared::Same(5, ticket))))),
@@ -202,8 +203,8 @@ fn frames() -> Vec<(&'static str, PeerFrame)> {
         ),
         ("forwarded-failed", core(Message::Forwarded(ticket, partition, Answer::Failed(failed)))),
         ("forward-read", core(Message::ForwardRead(ticket, read, 9))),
-        ("delta", core(Message::Delta(ticket, partition, Medium::Memory, vec![change()]))),
-        ("delta-held", core(Message::DeltaHeld(ticket, partition, Medium::Disk))),
+        ("delta", core(Message::Delta(ticket, partition, AckLevel::Memory, vec![change()]))),
+        ("delta-held", core(Message::DeltaHeld(ticket, partition, AckLevel::Disk))),
         ("delta-refused", core(Message::DeltaRefused(ticket, partition))),
         ("fetch", core(Message::Fetch(ticket, partition, bytes().into(), cells, 9))),
         (
@@ -220,7 +221,7 @@ fn frames() -> Vec<(&'static str, PeerFrame)> {
         ("forwarded-said", core(Message::Forwarded(ticket, partition, Answer::Said(Box::default(), bytes().into())))),
         ("weigh", core(Message::Forward(ticket, Request::new(partition, b"", Operation::Weigh)))),
         ("weighed", core(Message::Forwarded(ticket, partition, Answer::Weighed(Some(7))))),
-        ("held-under", core(Message::HeldUnder(ticket, partition, Medium::Memory, 0x0123_4567_89ab_cdef))),
+        ("held-under", core(Message::HeldUnder(ticket, partition, AckLevel::Memory, 0x0123_4567_89ab_cdef))),
         ("fetched-aside", core(Message::FetchedAside(ticket, partition, Some(Box::new((key(), context())))))),
         ("fetched-aside-same", core(Message::FetchedAside(ticket, partition, None))),
         ("fetched-same", core(Message::FetchedSame(ticket, partition))),
@@ -252,9 +253,9 @@ fn frames() -> Vec<(&'static str, PeerFrame)> {
         ("forward-write", core(Message::ForwardWrite(ticket, write))),
         (
             "delta-written",
-            core(Message::DeltaWritten(ticket, partition, Medium::Memory, Box::new(written), vec![change()])),
+            core(Message::DeltaWritten(ticket, partition, AckLevel::Memory, Box::new(written), vec![change()])),
         ),
-        ("delta-for", core(Message::DeltaFor(node(2), ticket, partition, Medium::Memory, vec![change()]))),
+        ("delta-for", core(Message::DeltaFor(node(2), ticket, partition, AckLevel::Memory, vec![change()]))),
         ("streamed", core(Message::Streamed(partition, Box::new(range)))),
         ("inspect-stored", core(Message::InspectStored(ticket, partition, bytes().into()))),
         ("beat", PeerFrame::Gossip(Gossip::Beat { digest: 7, hears_you: true })),

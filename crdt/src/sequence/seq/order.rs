@@ -20,7 +20,7 @@ use smallvec::SmallVec;
 
 use crate::sequence::rope::{Item, Place, Rope};
 use crate::sequence::seq::span::{Id, Names, Span};
-use crate::small_map::Few;
+use crate::small_map::SmallMap;
 
 /// The most bytes of the elements of a run in records, unless it is one element.
 const MAX_RUN_BYTES: usize = 64;
@@ -35,7 +35,7 @@ pub(crate) struct Ordered<A, T> {
     /// The greatest counter known, by actor.
     pub(super) ends: SmallVec<[u64; 1]>,
     /// What waits for its anchors, by its first element; in a delta: everything.
-    pub(crate) loose: Few<Id, Span<T>>,
+    pub(crate) loose: SmallMap<Id, Span<T>>,
     /// The first elements of what waits, by what it waits for.
     pub(super) waiting_for: BTreeMap<Id, Vec<Id>>,
     /// The bytes of an element, if runs are to fit into records.
@@ -99,7 +99,7 @@ impl<A, T> Default for Ordered<A, T> {
             placed: Rope::default(),
             starts: Rope::default(),
             ends: SmallVec::new(),
-            loose: Few::default(),
+            loose: SmallMap::default(),
             waiting_for: BTreeMap::new(),
             size: None,
             hint: Hint(AtomicU64::new(0)),

@@ -8,7 +8,7 @@ use crate::core::{Action, Core, Step};
 use crate::id::NodeId;
 use crate::message::{Message, Ticket};
 use crate::operation::{ByteString, Failure, OwnerReport};
-use crate::quorum::{Medium, Part};
+use crate::quorum::{AckLevel, Part};
 
 /// How long an explanation waits for a node.
 const EXPLAIN_MS: u64 = 500;
@@ -16,7 +16,7 @@ const EXPLAIN_MS: u64 = 500;
 const STORED_MS: u64 = 1_500;
 
 impl Core {
-    pub(super) fn coordinate_explain(&mut self, step: &mut Step<'_>, task: Task, key: Vec<u8>, medium: Medium) {
+    pub(super) fn coordinate_explain(&mut self, step: &mut Step<'_>, task: Task, key: Vec<u8>, medium: AckLevel) {
         let Task { origin, partition, .. } = task;
         let own = match self.on_partition(step, partition, |p, txn| p.explain(txn, &key)) {
             Ok(report) => self.told_of(report, medium),
@@ -38,16 +38,16 @@ impl Core {
         for node in &others {
             let key = ByteString(key.clone());
             let message = match medium {
-                Medium::Memory => Message::Inspect(ticket, partition, key),
-                Medium::Disk => Message::InspectStored(ticket, partition, key),
+                AckLevel::Memory => Message::Inspect(ticket, partition, key),
+                AckLevel::Disk => Message::InspectStored(ticket, partition, key),
             };
             step.out.push(Action::Send(*node, message));
         }
-        let most_ms = if medium == Medium::Disk { STORED_MS } else { EXPLAIN_MS };
+        let most_ms = if medium == AckLevel::Disk { STORED_MS } else { EXPLAIN_MS };
         let what = Awaited::Explain { order, reports: BTreeMap::new(), asked: others.len() + 1 };
         let task = Task { timeout_ms: task.timeout_ms.min(most_ms), ..task };
         self.pending.insert(ticket, task.pending(step, what));
-        match self.waits_for(Until::OnDisk(self.batch_of(partition))).filter(|_| medium == Medium::Disk) {
+        match self.waits_for(Until::OnDisk(self.batch_of(partition))).filter(|_| medium == AckLevel::Disk) {
             Some(seq) => self.hold(seq, Held::OwnReport(ticket, Box::new(own))),
             None => self.on_inspected(step, self.me.node, ticket, own),
         }

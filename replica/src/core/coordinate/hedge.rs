@@ -12,7 +12,7 @@ use crate::core::{Action, Core, Step};
 use crate::id::NodeId;
 use crate::message::{Message, Ticket};
 use crate::operation::{ByteString, Operation};
-use crate::quorum::{Holder, Medium, Part, Receipt, Verdict};
+use crate::quorum::{AckLevel, Holder, Part, Receipt, Verdict};
 
 /// The least time a read waits before it asks others.
 const LEAST_US: u64 = 2_000;
@@ -140,7 +140,7 @@ impl Core {
         let mut asked = Receipt::default();
         let part = self.part_of(me, partition);
         if part == Part::Owner && self.can_be_read(partition) {
-            asked.note(Holder { node: me, part, medium: Medium::Memory });
+            asked.note(Holder { node: me, part, medium: AckLevel::Memory });
         }
         let (mut now, mut may_ask_more) = (Vec::new(), false);
         let is_late = |node: &&NodeId| self.hedges.is_late(**node);
@@ -150,7 +150,7 @@ impl Core {
             if part == Part::Owner && replicas.verdict(task.need, &asked, &candidates) == Verdict::Reached {
                 may_ask_more = true;
             } else {
-                asked.note(Holder { node: *node, part, medium: Medium::Memory });
+                asked.note(Holder { node: *node, part, medium: AckLevel::Memory });
                 now.push(*node);
             }
         }

@@ -15,10 +15,10 @@ use crate::error::StoreError;
 use crate::id::{Actor, Dot, NodeId, PartitionId};
 use crate::message::{KeyState, Ticket};
 use crate::model::place::{CellId, CellKind};
-use crate::operation::{Answer, ByteString, Failure, Found, Operation, Read, Request, Tells};
+use crate::operation::{Answer, ByteString, Exposure, Failure, Found, Operation, Read, Request};
 use crate::partition::procedure::Procedures;
 use crate::partition::{KeyView, Moment, Partition};
-use crate::quorum::{Holder, Medium, Need, Part, Receipt, Verdict};
+use crate::quorum::{AckLevel, Holder, Need, Part, Receipt, Verdict};
 use crate::record::CellState;
 use crate::store::{Edits, Store, Txn};
 
@@ -59,7 +59,7 @@ impl Core {
             return None;
         }
         let slot = self.partitions[usize::from(partition.number())].as_ref()?;
-        if request.tells == Tells::Events {
+        if request.tells == Exposure::Events {
             slot.show();
         }
         let found = slot.read(&Txn::new(store, Edits::new()), &request.key, read, now.wall_ms);
@@ -82,7 +82,7 @@ impl Core {
         let Task { origin, partition, keeps_session, .. } = task;
         let (me, now_ms) = (self.me.node, step.now.wall_ms);
         let owns = self.part_of(me, partition) == Part::Owner;
-        let own = Holder { node: me, part: self.part_of(me, partition), medium: Medium::Memory };
+        let own = Holder { node: me, part: self.part_of(me, partition), medium: AckLevel::Memory };
         let can_answer = owns && self.can_be_read(partition);
         let alone = can_answer.then(|| Receipt { holders: vec![own] }).filter(|own| self.is_enough(task, own));
         let at_once = alone.or_else(|| self.agreed(step, task, own, (&key, &read)).filter(|_| can_answer));
@@ -143,7 +143,7 @@ impl Core {
         self.pending.insert(ticket, Pending { weight, ..task.pending(step, Awaited::Read(Box::new(reading))) });
         self.ask_enough(step, task, ticket);
         if counts {
-            self.took_part(step, me, ticket, Medium::Memory);
+            self.took_part(step, me, ticket, AckLevel::Memory);
         } else if let Some(pending) = self.pending.get_mut(&ticket) {
             pending.barren.push(me);
             self.settle_one(step, ticket);
@@ -155,7 +155,7 @@ impl Core {
     fn agreed(&mut self, step: &mut Step<'_>, task: Task, own: Holder, (key, read): (&[u8], &Read)) -> Option<Receipt> {
         let Some((other, Share::Looked(digest))) = task.shared.filter(|_| !task.need.write_back) else { return None };
         let part = self.part_of(other, task.partition);
-        let receipt = Receipt { holders: vec![own, Holder { node: other, part, medium: Medium::Memory }] };
+        let receipt = Receipt { holders: vec![own, Holder { node: other, part, medium: AckLevel::Memory }] };
         if part != Part::Owner || !self.is_enough(task, &receipt) {
             return None;
         }
@@ -230,7 +230,7 @@ impl Core {
         if (theirs_digest == 0 && stands_in) || (as_what == Part::StandIn && !stands_in) || is_filling {
             self.on_nothing(step, from, ticket);
         } else {
-            self.took_part(step, from, ticket, Medium::Memory);
+            self.took_part(step, from, ticket, AckLevel::Memory);
         }
     }
 

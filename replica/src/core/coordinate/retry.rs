@@ -1,28 +1,30 @@
 //! What was passed on to a node that is gone before it has answered.
 //!
 //! A read is asked of the next owner. Of a write nobody knows whether that node has carried it out: it goes to the next one
-//! only if it leaves the same when it is done twice, and as far as [`Repeats`] allows.
+//! only if it leaves the same when it is done twice, and as far as [`RetryPolicy`] allows.
 
 use crate::core::coordinate::route::in_time_left;
 use crate::core::coordinate::write::COUNTED_BYTES;
 use crate::core::coordinate::{Awaited, Parked, Pending};
-use crate::core::{Action, Core, Origin, Repeats, Step};
+use crate::core::{Action, Core, Origin, RetryPolicy, Step};
 use crate::id::{NodeId, PartitionId};
 use crate::message::Ticket;
 use crate::operation::{Answer, Failure, Operation, Request, Write};
 
 impl Core {
     /// When a write that is passed on now goes to a second node.
-    pub(super) fn repeats(&self, origin: Origin, request: &Request) -> Repeats {
-        let (Origin::Client(_), Operation::Write(write)) = (origin, &request.operation) else { return Repeats::Never };
+    pub(super) fn repeats(&self, origin: Origin, request: &Request) -> RetryPolicy {
+        let (Origin::Client(_), Operation::Write(write)) = (origin, &request.operation) else {
+            return RetryPolicy::Never;
+        };
         let may = match (self.settings.repeats_writes, write) {
-            (Repeats::Never, _) => false,
+            (RetryPolicy::Never, _) => false,
             // A long delta may be on that node's disk before it has left.
-            (Repeats::IfEnded, _) if write.size_bytes() as u64 >= COUNTED_BYTES => false,
+            (RetryPolicy::IfEnded, _) if write.size_bytes() as u64 >= COUNTED_BYTES => false,
             (_, Write::Call(call)) => self.procedures.may_be_repeated(&call.0),
             _ => write.may_be_repeated(),
         };
-        if may { self.settings.repeats_writes } else { Repeats::Never }
+        if may { self.settings.repeats_writes } else { RetryPolicy::Never }
     }
 
     /// The process of a node has ended. Nothing waits for its last words any more, but in partitions where it may have

@@ -1,7 +1,7 @@
 //! Which node carries a request out: this one, or another that it is passed on to.
 
 use crate::core::coordinate::{Awaited, Pending, Share, Task};
-use crate::core::{Action, Core, Origin, Repeats, RequestId, Step, TICK_MS};
+use crate::core::{Action, Core, Origin, RequestId, RetryPolicy, Step, TICK_MS};
 use crate::id::{NodeId, PartitionId};
 use crate::message::{Message, Ticket};
 use crate::operation::{Answer, Failure, Operation, Request};
@@ -147,9 +147,9 @@ impl Core {
         let is_read = !matches!(request.operation, Operation::Write(_));
         let read = is_read.then(|| Box::new(request.clone()));
         let (write, if_ended) = match self.repeats(origin, &request) {
-            Repeats::Never => (None, None),
-            Repeats::IfEnded => (None, Some(Box::new(request.clone()))),
-            Repeats::IfGone => (Some(Box::new(request.clone())), None),
+            RetryPolicy::Never => (None, None),
+            RetryPolicy::IfEnded => (None, Some(Box::new(request.clone()))),
+            RetryPolicy::IfGone => (Some(Box::new(request.clone())), None),
         };
         let timeout_ms = timeout_ms.saturating_add(slack_ms(timeout_ms));
         let partition = request.partition;

@@ -13,7 +13,7 @@ use crate::core::durability::Until;
 use crate::core::{Core, Origin, Step, TICK_MS};
 use crate::id::{NodeId, PartitionId};
 use crate::operation::{Answer, Failure, Found, Operation, Request};
-use crate::quorum::{Holder, Medium, Need, Part, Receipt, Verdict};
+use crate::quorum::{AckLevel, Holder, Need, Part, Receipt, Verdict};
 
 /// A request that waits: until this node has what its asker has seen, or for reads before it.
 #[derive(Debug)]
@@ -155,7 +155,7 @@ impl Core {
                 clock.is_some_and(|clock| clock.has_all_of(&bringing.known))
             };
             let holder =
-                |node: &NodeId| Holder { node: *node, part: self.part_of(*node, partition), medium: Medium::Memory };
+                |node: &NodeId| Holder { node: *node, part: self.part_of(*node, partition), medium: AckLevel::Memory };
             let (mut receipt, mut possible) = (Receipt::default(), candidates.clone());
             candidates.iter().filter(|node| knows(node)).for_each(|node| receipt.note(holder(node)));
             // One that stands in fetches nothing.

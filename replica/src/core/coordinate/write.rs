@@ -8,9 +8,9 @@ use crate::core::replicate::bytes_of;
 use crate::core::{Action, Core, Origin, Step};
 use crate::id::{NodeId, PartitionId};
 use crate::message::{Change, Horizon, Message, Ticket};
-use crate::operation::{Answer, Failure, Request, Tells, Write, Written};
+use crate::operation::{Answer, Exposure, Failure, Request, Write, Written};
 use crate::partition::{Moment, Order};
-use crate::quorum::{Holder, Medium, Need, Nodes, QuorumKind, Receipt};
+use crate::quorum::{AckLevel, Holder, Need, Nodes, QuorumKind, Receipt};
 
 /// Writes of at least so much are counted by the coordinator: their deltas are long messages.
 pub(super) const COUNTED_BYTES: u64 = 32 * 1024;
@@ -47,8 +47,8 @@ impl Core {
         let order = Order { write, moment, procedures: procedures.as_ref() };
         let outcome = self.on_partition(step, partition, |p, txn| {
             let (written, changes) = match task.tells {
-                Tells::Values => p.write(txn, key, &order)?,
-                Tells::Events => p.show_all_within(|p| p.write(txn, key, &order))?,
+                Exposure::Values => p.write(txn, key, &order)?,
+                Exposure::Events => p.show_all_within(|p| p.write(txn, key, &order))?,
             };
             if stands_in && !changes.is_empty() {
                 let bytes = bytes_of(&changes);
@@ -71,7 +71,7 @@ impl Core {
         }
         written.seen = self.seen(partition, task.keeps_session);
         let seq = self.batch_of(partition);
-        let asked = if need.on_disk > 0 { Medium::Disk } else { Medium::Memory };
+        let asked = if need.on_disk > 0 { AckLevel::Disk } else { AckLevel::Memory };
         let medium = self.promised(asked);
         let until = self.held_until(medium, seq);
         let others = self.told(task);
@@ -134,7 +134,7 @@ impl Core {
         step: &mut Step<'_>,
         from: NodeId,
         ticket: Ticket,
-        (partition, medium): (PartitionId, Medium),
+        (partition, medium): (PartitionId, AckLevel),
         mut written: Box<Written>,
         changes: &[Change],
     ) {
@@ -167,7 +167,7 @@ impl Core {
         step: &mut Step<'_>,
         by: NodeId,
         ticket: Ticket,
-        medium: Medium,
+        medium: AckLevel,
         placement: Option<u64>,
     ) {
         let Some(pending) = self.pending.get_mut(&ticket) else { return };

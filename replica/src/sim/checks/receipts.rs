@@ -1,7 +1,7 @@
 //! Receipts are true: who is said to hold a write on disk does.
 
 use crate::sim::{World, partition};
-use crate::{Holder, Medium, Part, Written};
+use crate::{AckLevel, Holder, Part, Written};
 
 impl World<'_> {
     /// Who is said to hold a write on disk does - or has dropped it, because every owner has it; it may hold later
@@ -26,7 +26,7 @@ impl World<'_> {
                 !is_old_copy && !clock.is_empty() && !clock.covers(&written.own.context)
             })
         };
-        let on_disk = written.receipt.holders.iter().filter(|holder| holder.medium == Medium::Disk);
+        let on_disk = written.receipt.holders.iter().filter(|holder| holder.medium == AckLevel::Disk);
         if let Some(holder) = on_disk.clone().find(untruthful) {
             self.alarm = Some(format!("by its receipt {:?} holds {:?} on disk", holder, written.own.context));
         }

@@ -3,7 +3,7 @@
 
 use crdt::{Content, Hlc, reading};
 use replica::{
-    Actor, Answer, CellId, CellKind, Change, Context, Dot, Entry, Event, Found, Incarnation, Medium, Message, NEVER,
+    AckLevel, Actor, Answer, CellId, CellKind, Change, Context, Dot, Entry, Event, Found, Incarnation, Message, NEVER,
     Operation, Place, Read, Settings, Ticket, Write,
 };
 
@@ -109,7 +109,7 @@ fn a_fast_clock_elsewhere_ends_nothing_here() {
     let dot = Dot::new(Actor { node: nodes.id(1), incarnation: Incarnation(1) }, 1_000);
     let place = Place::Cell(b"other".to_vec(), CellId::value());
     let change = Change { place, dot, entry: Some(ahead), seen: Context::new() };
-    let news = Message::Delta(Ticket(1), partition(), Medium::Memory, vec![change]);
+    let news = Message::Delta(Ticket(1), partition(), AckLevel::Memory, vec![change]);
     let other = nodes.id(1);
     nodes.handle_quietly(0, Event::Peer(other, news));
     assert_eq!(write(&mut nodes, 0, "k", Write::Increment(CellId::value(), 1)).number, Some(6));

@@ -1,8 +1,8 @@
 //! Who carries a request out if the node that coordinates its key cannot, or takes long.
 
 use replica::{
-    Answer, CellId, DAMAGED, Durability, Event, Failure, LAST_WORDS_MS, Message, Operation, Quorum, Read, Repeats,
-    Request, RequestId, Settings, TICK_MS, Write,
+    Answer, CellId, DAMAGED, Durability, Event, Failure, LAST_WORDS_MS, Message, Operation, Quorum, Read, Request,
+    RequestId, RetryPolicy, Settings, TICK_MS, Write,
 };
 
 use crate::nodes::support::{Nodes, partition, request};
@@ -226,7 +226,7 @@ fn commands_around_a_write_whose_coordinator_ends_keep_their_order() {
 /// repeated an earlier write over a later one.
 #[test]
 fn a_write_that_is_repeated_late_comes_before_what_waited_for_it() {
-    let mut nodes = Nodes::new(3, Settings { repeats_writes: Repeats::IfGone, ..Settings::default() });
+    let mut nodes = Nodes::new(3, Settings { repeats_writes: RetryPolicy::IfGone, ..Settings::default() });
     let increment = request("n", Operation::Write(Write::Increment(CellId::value(), 1)));
     let _lost = nodes.handle(2, Event::Client(RequestId(6), set("first")));
     let _lost = nodes.handle(2, Event::Client(RequestId(7), increment));
@@ -258,10 +258,10 @@ fn a_read_that_was_passed_on_twice_is_asked_of_another_if_the_last_one_is_gone()
 fn a_write_whose_coordinator_is_gone_is_passed_on_again_where_that_is_wanted_and_can_be() {
     let increment = || request("n", Operation::Write(Write::Increment(CellId::value(), 1)));
     for (repeats_writes, write, is_written) in [
-        (Repeats::IfGone, set("v"), true),
-        (Repeats::IfGone, increment(), false),
-        (Repeats::IfEnded, set("v"), false),
-        (Repeats::Never, set("v"), false),
+        (RetryPolicy::IfGone, set("v"), true),
+        (RetryPolicy::IfGone, increment(), false),
+        (RetryPolicy::IfEnded, set("v"), false),
+        (RetryPolicy::Never, set("v"), false),
     ] {
         let mut nodes = Nodes::new(3, Settings { repeats_writes, ..Settings::default() });
         let lost = nodes.handle(2, Event::Client(RequestId(7), write));
@@ -283,11 +283,11 @@ fn a_write_whose_coordinator_is_gone_is_passed_on_again_where_that_is_wanted_and
 fn a_short_plain_write_goes_on_at_once_when_its_coordinator_has_ended() {
     let increment = request("n", Operation::Write(Write::Increment(CellId::value(), 1)));
     for (repeats_writes, write, ended, goes_on) in [
-        (Repeats::IfEnded, set("v"), 0, true),
-        (Repeats::IfEnded, set("v"), 1, false),
-        (Repeats::IfEnded, set(&"v".repeat(32 * 1024)), 0, false),
-        (Repeats::IfEnded, increment, 0, false),
-        (Repeats::Never, set("v"), 0, false),
+        (RetryPolicy::IfEnded, set("v"), 0, true),
+        (RetryPolicy::IfEnded, set("v"), 1, false),
+        (RetryPolicy::IfEnded, set(&"v".repeat(32 * 1024)), 0, false),
+        (RetryPolicy::IfEnded, increment, 0, false),
+        (RetryPolicy::Never, set("v"), 0, false),
     ] {
         let mut nodes = Nodes::new(3, Settings { repeats_writes, ..Settings::default() });
         let _lost = nodes.handle(2, Event::Client(RequestId(7), write));
@@ -336,7 +336,7 @@ fn a_write_is_not_repeated_once_a_later_one_has_been_carried_out() {
 
 #[test]
 fn a_write_that_was_passed_on_again_in_vain_may_have_taken_effect() {
-    let mut nodes = Nodes::new(3, Settings { repeats_writes: Repeats::IfGone, ..Settings::default() });
+    let mut nodes = Nodes::new(3, Settings { repeats_writes: RetryPolicy::IfGone, ..Settings::default() });
     let strict = Request { quorum: Quorum { kind: replica::QuorumKind::Strict, ..Quorum::default() }, ..set("v") };
     let _lost = nodes.handle(2, Event::Client(RequestId(7), strict));
     let answers = nodes.answers_of(|nodes| nodes.up(&[2]));

@@ -4,7 +4,7 @@
 use super::support::{Nodes, partition, request};
 use crdt::{Content, Hlc, Mark, Tally, reading};
 use replica::{
-    Actor, Answer, CellId, Change, Dot, Entry, Event, Failure, Incarnation, Medium, Message, Operation, Part, Place,
+    AckLevel, Actor, Answer, CellId, Change, Dot, Entry, Event, Failure, Incarnation, Message, Operation, Part, Place,
     Quorum, QuorumKind, Read, RequestId, Settings, Ticket, Write,
 };
 
@@ -259,7 +259,7 @@ fn a_durable_write_is_answered_when_so_many_have_it_on_disk() {
     let set = || Operation::Write(Write::Set(b"v".to_vec()));
     let answers = nodes.ask(0, request("k", set()));
     let Answer::Written(written) = answer(&answers) else { panic!("{answers:?}") };
-    assert!(written.receipt.holders.iter().all(|holder| holder.medium == Medium::Memory));
+    assert!(written.receipt.holders.iter().all(|holder| holder.medium == AckLevel::Memory));
     let quorum = Quorum { on_disk: Some(2), ..Quorum::default() };
     assert_eq!(nodes.ask(0, replica::Request { quorum, ..request("k", set()) }), []);
     assert_eq!(nodes.flush(0), [], "one disk is not two");
@@ -387,7 +387,7 @@ fn an_increment_that_only_a_stand_in_has_brings_back_no_more_than_itself() {
         entry: Some(Entry { at: Hlc(7), content: tally }),
         seen: [Dot::new(author, 1)].into_iter().collect(),
     };
-    let delta = || Message::Delta(Ticket(7), partition(), Medium::Memory, vec![last.clone()]);
+    let delta = || Message::Delta(Ticket(7), partition(), AckLevel::Memory, vec![last.clone()]);
     nodes.handle(3, Event::Peer(author.node, delta()));
     nodes.up(&[0, 1, 2, 4]);
     nodes.restart(0);

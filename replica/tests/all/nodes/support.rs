@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use replica::{
     Action, Actor, Answer, BatchSeq, Contents, Core, Event, HedgeCount, Incarnation, Member, Members, MemoryStore,
-    Message, NoProcedures, NodeId, Now, Operation, PartitionId, PartitionSet, Procedures, Request, RequestId, Scales,
-    Settings, Store as _, TICK_MS, View,
+    Message, NoProcedures, NodeId, Now, Operation, PartitionId, PartitionSet, Procedures, ReadBudget, Request,
+    RequestId, Settings, Store as _, TICK_MS, View,
 };
 
 pub(crate) fn partition() -> PartitionId {
@@ -33,7 +33,7 @@ pub(crate) struct Nodes {
     replaced: BTreeMap<NodeId, NodeId>,
     settings: Settings,
     /// What reads hold at all of them.
-    pub(crate) scales: Scales,
+    pub(crate) scales: ReadBudget,
     now_ms: u64,
     /// What the clocks of nodes show beyond the time.
     ahead_ms: BTreeMap<usize, u64>,
@@ -59,7 +59,7 @@ impl Nodes {
             .serving
             .clone();
         order.extend(all.iter().filter(|node| !order.contains(node)).copied().collect::<Vec<_>>());
-        let scales = Scales::default();
+        let scales = ReadBudget::default();
         let node = |id: &NodeId| {
             let (store, actor) = (MemoryStore::new(), Actor { node: *id, incarnation: Incarnation(1) });
             let core = Core::new(actor, settings, [partition()].into_iter(), &store).expect("an empty store reads");

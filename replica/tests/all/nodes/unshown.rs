@@ -4,8 +4,8 @@
 use std::sync::Arc;
 
 use replica::{
-    Answer, ByteString, CellId, CellKind, Failure, Keys, Observed, Operation, Procedures, Read, Request, Settings,
-    Tells, Write,
+    Answer, ByteString, CellId, CellKind, Exposure, Failure, Keys, Observed, Operation, Procedures, Read, Request,
+    Settings, Write,
 };
 
 use crate::nodes::support::{Nodes, request};
@@ -45,11 +45,11 @@ struct Client {
     node: Nodes,
     seen: Observed,
     /// What it makes of answers to plain writes.
-    tells: Tells,
+    tells: Exposure,
 }
 
 impl Client {
-    fn new(tells: Tells) -> Self {
+    fn new(tells: Exposure) -> Self {
         Self { node: Nodes::new(1, Settings::default()), seen: Observed::default(), tells }
     }
 
@@ -93,7 +93,7 @@ fn in_no_order_of_events_does_it_answer_other_than_one_that_says_everything_agai
         for number in 0..DEEDS.len().pow(THEN) {
             let then = (0..THEN).map(|at| DEEDS[number / DEEDS.len().pow(at) % DEEDS.len()]);
             let deeds: Vec<Deed> = std::iter::once(Deed::Say).chain(then).collect();
-            let [mut one, mut other] = [Tells::Values, Tells::Events].map(Client::new);
+            let [mut one, mut other] = [Exposure::Values, Exposure::Events].map(Client::new);
             for deed in &deeds {
                 one.do_it(*deed, &cell);
                 other.do_it(*deed, &cell);
@@ -106,7 +106,7 @@ fn in_no_order_of_events_does_it_answer_other_than_one_that_says_everything_agai
 #[test]
 fn what_nobody_has_seen_is_not_written_again() {
     for kind in [CellKind::Member, CellKind::Score] {
-        let mut client = Client::new(Tells::Values);
+        let mut client = Client::new(Exposure::Values);
         client.write(say(kind, "x"));
         let written = client.node.written(0);
         client.write(say(kind, "x"));
@@ -144,7 +144,7 @@ fn what_an_application_may_have_seen_is_written_again() {
 #[test]
 fn a_node_with_others_says_everything_again() {
     let mut nodes = Nodes::new(2, Settings::default());
-    let add = || Request { tells: Tells::Values, ..request("k", Operation::Write(say(CellKind::Member, "x"))) };
+    let add = || Request { tells: Exposure::Values, ..request("k", Operation::Write(say(CellKind::Member, "x"))) };
     nodes.ask(0, add());
     let written = nodes.written(0);
     nodes.ask(0, add());

@@ -1,6 +1,6 @@
 //! Pipelined commands keep their order when the way to their key changes.
 
-use replica::{Answer, CellId, Event, Operation, Read, Repeats, Request, RequestId, Settings, Write};
+use replica::{Answer, CellId, Event, Operation, Read, Request, RequestId, RetryPolicy, Settings, Write};
 
 use crate::nodes::support::{Nodes, request};
 
@@ -60,7 +60,7 @@ fn nor_where_the_way_changes_for_the_node_between() {
 /// The story: the first was repeated behind the second, which had waited for it.
 #[test]
 fn a_write_that_is_repeated_stays_before_those_that_waited_for_it() {
-    let mut nodes = Nodes::new(5, Settings { repeats_writes: Repeats::IfGone, ..Settings::default() });
+    let mut nodes = Nodes::new(5, Settings { repeats_writes: RetryPolicy::IfGone, ..Settings::default() });
     nodes.sees(3, &[1, 2, 3, 4]);
     nodes.up_unseen(&[0, 2, 3, 4]);
     nodes.ask(3, set("first"));

@@ -10,7 +10,7 @@ use crate::clients::pubsub::Topic;
 use crate::command::authorize;
 use crate::command::spec::subcommands;
 use crate::command::spec::subcommands::begin_sub;
-use crate::command::spec::{Command, NO_KEYS, here};
+use crate::command::spec::{Command, NO_KEYS, on_connection};
 use crate::node::Node;
 use crate::request::arguments::Arguments;
 use crate::request::session::Session;
@@ -22,7 +22,7 @@ const LOG_ENTRIES: i64 = 10;
 /// How many bits ACL GENPASS makes, at most and if nothing is said.
 const PASSWORD_BITS: (i64, i64) = (4_096, 256);
 
-pub(crate) static COMMANDS: &[Command] = &[here(
+pub(crate) static COMMANDS: &[Command] = &[on_connection(
     "ACL",
     -2,
     &["admin", "noscript"],

@@ -8,7 +8,7 @@ use replica::{Member, NodeId, Operation, PartitionId, View};
 
 use crate::command::requests::request;
 use crate::command::spec::subcommands;
-use crate::command::spec::{Command, NO_KEYS, READ_FAST, here};
+use crate::command::spec::{Command, NO_KEYS, READ_FAST, on_connection};
 use crate::node::Node;
 use crate::request::arguments::Arguments;
 use crate::request::error::refusal;
@@ -19,7 +19,7 @@ use crate::resp::{Reply, parse_integer};
 const GROUP: &str = "cluster";
 
 pub(crate) static COMMANDS: &[Command] = &[
-    here(
+    on_connection(
         "CLUSTER",
         -2,
         &["readonly"],
@@ -29,9 +29,17 @@ pub(crate) static COMMANDS: &[Command] = &[
         cluster,
     )
     .subcommands(subcommands::CLUSTER),
-    here("READONLY", 1, READ_FAST, NO_KEYS, GROUP, "From now on one replica is enough to answer a read.", readonly)
-        .categories(&["connection", "fast"]),
-    here(
+    on_connection(
+        "READONLY",
+        1,
+        READ_FAST,
+        NO_KEYS,
+        GROUP,
+        "From now on one replica is enough to answer a read.",
+        readonly,
+    )
+    .categories(&["connection", "fast"]),
+    on_connection(
         "READWRITE",
         1,
         READ_FAST,
@@ -41,7 +49,7 @@ pub(crate) static COMMANDS: &[Command] = &[
         readwrite,
     )
     .categories(&["connection", "fast"]),
-    here("ASKING", 1, READ_FAST, NO_KEYS, GROUP, "Nothing: any node takes any key.", asking)
+    on_connection("ASKING", 1, READ_FAST, NO_KEYS, GROUP, "Nothing: any node takes any key.", asking)
         .categories(&["connection", "fast"]),
 ];
 

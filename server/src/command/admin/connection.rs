@@ -10,7 +10,7 @@ use crate::command::admin::tracking;
 use crate::command::authorize;
 use crate::command::spec::subcommands;
 use crate::command::spec::subcommands::begin_sub;
-use crate::command::spec::{ANYWHERE, Command, NO_KEYS, here};
+use crate::command::spec::{ANYWHERE, Command, NO_KEYS, on_connection};
 use crate::node::Node;
 use crate::request::arguments::Arguments;
 use crate::request::session::{Mode, Replies, Session};
@@ -22,10 +22,18 @@ const CLIENT_NAME_BYTES: usize = 1_024;
 const ANYTIME: &[&str] = &["fast", "noscript", "no-auth", "no-queue", "pubsub-mode"];
 
 pub(crate) static COMMANDS: &[Command] = &[
-    here("PING", -1, &["fast", "pubsub-mode", ANYWHERE], NO_KEYS, GROUP, "Answers, or says what it was told.", ping),
-    here("ECHO", 2, &["fast", ANYWHERE], NO_KEYS, GROUP, "Says what it was told.", echo),
-    here("AUTH", -2, &["fast", "noscript", "no-auth"], NO_KEYS, GROUP, "Says who the client is.", auth),
-    here(
+    on_connection(
+        "PING",
+        -1,
+        &["fast", "pubsub-mode", ANYWHERE],
+        NO_KEYS,
+        GROUP,
+        "Answers, or says what it was told.",
+        ping,
+    ),
+    on_connection("ECHO", 2, &["fast", ANYWHERE], NO_KEYS, GROUP, "Says what it was told.", echo),
+    on_connection("AUTH", -2, &["fast", "noscript", "no-auth"], NO_KEYS, GROUP, "Says who the client is.", auth),
+    on_connection(
         "HELLO",
         -1,
         &["fast", "noscript", "no-auth"],
@@ -34,10 +42,10 @@ pub(crate) static COMMANDS: &[Command] = &[
         "Chooses RESP2 or RESP3; tells about the server.",
         hello,
     ),
-    here("SELECT", 2, &["fast"], NO_KEYS, GROUP, "There is one database, number 0.", select),
-    here("QUIT", -1, ANYTIME, NO_KEYS, GROUP, "Ends the connection.", quit),
-    here("RESET", 1, ANYTIME, NO_KEYS, GROUP, "Makes the connection as it was when it was new.", reset),
-    here(
+    on_connection("SELECT", 2, &["fast"], NO_KEYS, GROUP, "There is one database, number 0.", select),
+    on_connection("QUIT", -1, ANYTIME, NO_KEYS, GROUP, "Ends the connection.", quit),
+    on_connection("RESET", 1, ANYTIME, NO_KEYS, GROUP, "Makes the connection as it was when it was new.", reset),
+    on_connection(
         "CLIENT",
         -2,
         &["noscript"],

@@ -2,14 +2,14 @@
 
 use std::sync::Arc;
 
-use crate::command::spec::{Command, IN_TURN, NO_KEYS, here};
+use crate::command::spec::{Command, IN_TURN, NO_KEYS, on_connection};
 use crate::node::Node;
 use crate::request::arguments::Arguments;
 use crate::request::session::Session;
 use crate::request::step::Step;
 use crate::resp::Reply;
 
-pub(crate) static COMMANDS: &[Command] = &[here(
+pub(crate) static COMMANDS: &[Command] = &[on_connection(
     "MONITOR",
     1,
     &["admin", "noscript", "loading", "stale", IN_TURN],

@@ -7,7 +7,7 @@ use crate::clients::pubsub::Topic;
 use crate::command::limits::check_name;
 use crate::command::spec::flags::Flags;
 use crate::command::spec::subcommands;
-use crate::command::spec::{ALL_KEYS, ANYWHERE, Command, IN_TURN, NO_KEYS, ONE_KEY, here};
+use crate::command::spec::{ALL_KEYS, ANYWHERE, Command, IN_TURN, NO_KEYS, ONE_KEY, on_connection};
 use crate::glob;
 use crate::keyspace::merge_report;
 use crate::node::Node;
@@ -17,7 +17,7 @@ use crate::request::step::Step;
 use crate::resp::Reply;
 
 pub(crate) static COMMANDS: &[Command] = &[
-    here(
+    on_connection(
         "SUBSCRIBE",
         -2,
         &["pubsub", "pubsub-mode", IN_TURN],
@@ -27,7 +27,7 @@ pub(crate) static COMMANDS: &[Command] = &[
         subscribe,
     )
     .with(Flags::SUBSCRIBES),
-    here(
+    on_connection(
         "PSUBSCRIBE",
         -2,
         &["pubsub", "pubsub-mode", IN_TURN],
@@ -37,9 +37,25 @@ pub(crate) static COMMANDS: &[Command] = &[
         psubscribe,
     )
     .with(Flags::SUBSCRIBES),
-    here("UNSUBSCRIBE", -1, &["pubsub", "pubsub-mode", IN_TURN], NO_KEYS, "pubsub", "Leaves channels.", unsubscribe),
-    here("PUNSUBSCRIBE", -1, &["pubsub", "pubsub-mode", IN_TURN], NO_KEYS, "pubsub", "Leaves patterns.", punsubscribe),
-    here(
+    on_connection(
+        "UNSUBSCRIBE",
+        -1,
+        &["pubsub", "pubsub-mode", IN_TURN],
+        NO_KEYS,
+        "pubsub",
+        "Leaves channels.",
+        unsubscribe,
+    ),
+    on_connection(
+        "PUNSUBSCRIBE",
+        -1,
+        &["pubsub", "pubsub-mode", IN_TURN],
+        NO_KEYS,
+        "pubsub",
+        "Leaves patterns.",
+        punsubscribe,
+    ),
+    on_connection(
         "PUBLISH",
         3,
         &["pubsub", "fast", ANYWHERE],
@@ -49,7 +65,7 @@ pub(crate) static COMMANDS: &[Command] = &[
         publish,
     )
     .with(Flags::PUBLISHES),
-    here(
+    on_connection(
         "SSUBSCRIBE",
         -2,
         &["pubsub", "pubsub-mode", IN_TURN],
@@ -59,7 +75,7 @@ pub(crate) static COMMANDS: &[Command] = &[
         ssubscribe,
     )
     .with(Flags::SUBSCRIBES),
-    here(
+    on_connection(
         "SUNSUBSCRIBE",
         -1,
         &["pubsub", "pubsub-mode", IN_TURN],
@@ -68,7 +84,7 @@ pub(crate) static COMMANDS: &[Command] = &[
         "Leaves channels of a slot.",
         sunsubscribe,
     ),
-    here(
+    on_connection(
         "SPUBLISH",
         3,
         &["pubsub", "fast", ANYWHERE],
@@ -78,7 +94,7 @@ pub(crate) static COMMANDS: &[Command] = &[
         spublish,
     )
     .with(Flags::PUBLISHES),
-    here(
+    on_connection(
         "PUBSUB",
         -2,
         &["pubsub"],

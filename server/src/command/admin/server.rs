@@ -14,7 +14,7 @@ use crate::command::spec::flags::Flags;
 use crate::command::spec::registry::{all, find};
 use crate::command::spec::subcommands;
 use crate::command::spec::subcommands::Subcommand;
-use crate::command::spec::{ALL, ANYWHERE, Command, IN_TURN, KeyPlaces, NO_KEYS, REDIS_VERSION, here};
+use crate::command::spec::{ALL, ANYWHERE, Command, IN_TURN, KeySpec, NO_KEYS, REDIS_VERSION, on_connection};
 use crate::glob;
 use crate::node::Node;
 use crate::node::budget::Budget;
@@ -32,9 +32,17 @@ const GROUP: &str = "server";
 const NOTIFY: &str = "notify-keyspace-events";
 
 pub(crate) static COMMANDS: &[Command] = &[
-    here("INFO", -1, &["loading", "stale", IN_TURN], NO_KEYS, GROUP, "What is known of this node, as text.", info)
-        .categories(&["dangerous", "slow"]),
-    here(
+    on_connection(
+        "INFO",
+        -1,
+        &["loading", "stale", IN_TURN],
+        NO_KEYS,
+        GROUP,
+        "What is known of this node, as text.",
+        info,
+    )
+    .categories(&["dangerous", "slow"]),
+    on_connection(
         "CONFIG",
         -2,
         &["admin", "noscript"],
@@ -44,10 +52,18 @@ pub(crate) static COMMANDS: &[Command] = &[
         config,
     )
     .subcommands(subcommands::CONFIG),
-    here("COMMAND", -1, &["loading", "stale"], NO_KEYS, "server", "COUNT, LIST, INFO, DOCS, GETKEYS.", command)
-        .categories(&["connection", "slow"])
-        .subcommands(subcommands::COMMAND),
-    here(
+    on_connection(
+        "COMMAND",
+        -1,
+        &["loading", "stale"],
+        NO_KEYS,
+        "server",
+        "COUNT, LIST, INFO, DOCS, GETKEYS.",
+        command,
+    )
+    .categories(&["connection", "slow"])
+    .subcommands(subcommands::COMMAND),
+    on_connection(
         "TIME",
         1,
         &["loading", "stale", "fast", ANYWHERE],
@@ -56,19 +72,32 @@ pub(crate) static COMMANDS: &[Command] = &[
         "Seconds and microseconds since 1970.",
         time,
     ),
-    here("ROLE", 1, &["loading", "stale", "fast"], NO_KEYS, GROUP, "Every node is a master.", role).categories(&[
-        "admin",
-        "dangerous",
-        "fast",
-    ]),
-    here("LASTSAVE", 1, &["loading", "stale", "fast"], NO_KEYS, GROUP, "Now: what is answered is kept.", lastsave)
+    on_connection("ROLE", 1, &["loading", "stale", "fast"], NO_KEYS, GROUP, "Every node is a master.", role)
         .categories(&["admin", "dangerous", "fast"]),
-    here("SAVE", 1, &["admin"], NO_KEYS, GROUP, "Nothing: what is answered is kept.", save),
-    here("BGSAVE", -1, &["admin"], NO_KEYS, GROUP, "Nothing: what is answered is kept.", bgsave),
-    here("BGREWRITEAOF", 1, &["admin"], NO_KEYS, GROUP, "Nothing: the engine compacts by itself.", bgrewriteaof),
-    here("SLOWLOG", -2, &["admin"], NO_KEYS, GROUP, "GET, LEN, RESET: commands that took long.", slowlog)
+    on_connection(
+        "LASTSAVE",
+        1,
+        &["loading", "stale", "fast"],
+        NO_KEYS,
+        GROUP,
+        "Now: what is answered is kept.",
+        lastsave,
+    )
+    .categories(&["admin", "dangerous", "fast"]),
+    on_connection("SAVE", 1, &["admin"], NO_KEYS, GROUP, "Nothing: what is answered is kept.", save),
+    on_connection("BGSAVE", -1, &["admin"], NO_KEYS, GROUP, "Nothing: what is answered is kept.", bgsave),
+    on_connection(
+        "BGREWRITEAOF",
+        1,
+        &["admin"],
+        NO_KEYS,
+        GROUP,
+        "Nothing: the engine compacts by itself.",
+        bgrewriteaof,
+    ),
+    on_connection("SLOWLOG", -2, &["admin"], NO_KEYS, GROUP, "GET, LEN, RESET: commands that took long.", slowlog)
         .subcommands(subcommands::SLOWLOG),
-    here(
+    on_connection(
         "LATENCY",
         -2,
         &["admin"],
@@ -78,9 +107,9 @@ pub(crate) static COMMANDS: &[Command] = &[
         latency,
     )
     .subcommands(subcommands::LATENCY),
-    here("MODULE", -2, &["admin", "noscript"], NO_KEYS, GROUP, "LIST: there are none.", module)
+    on_connection("MODULE", -2, &["admin", "noscript"], NO_KEYS, GROUP, "LIST: there are none.", module)
         .subcommands(subcommands::MODULE),
-    here("SHUTDOWN", -1, &["admin", "noscript"], NO_KEYS, GROUP, "Ends this node's process.", shutdown),
+    on_connection("SHUTDOWN", -1, &["admin", "noscript"], NO_KEYS, GROUP, "Ends this node's process.", shutdown),
 ];
 
 fn time(_: &Arguments<'_>, _: &mut Session, _: &Arc<Node>) -> Step {
@@ -571,7 +600,7 @@ fn keys_of(arguments: &Arguments<'_>) -> Reply {
         return Reply::error("ERR Invalid number of arguments specified for command");
     }
     match command.keys_in(arguments) {
-        Ok(keys) if keys.is_empty() && command.keys != KeyPlaces::Scripted => {
+        Ok(keys) if keys.is_empty() && command.keys != KeySpec::Scripted => {
             Reply::error("ERR The command has no key arguments")
         }
         Ok(keys) => Reply::Array(keys.into_iter().map(Reply::copied).collect()),

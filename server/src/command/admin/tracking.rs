@@ -7,7 +7,7 @@ use replica::PartitionId;
 use crate::clients::tracking::{Own, PREFIXES};
 use crate::command::spec::flags::Flags;
 use crate::command::spec::registry::find;
-use crate::command::spec::{Command, KeyPlaces};
+use crate::command::spec::{Command, KeySpec};
 use crate::node::Node;
 use crate::request::arguments::Arguments;
 use crate::request::session::{Choice, Session, Which};
@@ -234,7 +234,7 @@ pub(crate) fn around(
 
 /// The keys that a command reads; those of a script may be.
 fn read_keys(command: &Command, arguments: &Arguments<'_>) -> Vec<Vec<u8>> {
-    let reads = command.has(Flags::READ_ONLY) || command.keys == KeyPlaces::Scripted;
+    let reads = command.has(Flags::READ_ONLY) || command.keys == KeySpec::Scripted;
     let named = if reads { command.keys.of(arguments).unwrap_or_default() } else { Vec::new() };
     named.into_iter().map(<[u8]>::to_vec).collect()
 }

@@ -7,7 +7,7 @@ use replica::{Answer, Context, NodeId, Operation, Part, PartitionId, Request};
 use tokio::time::{Instant, sleep};
 
 use crate::command::requests::request;
-use crate::command::spec::{ANYWHERE, Command, IN_TURN, NO_KEYS, here};
+use crate::command::spec::{ANYWHERE, Command, IN_TURN, NO_KEYS, on_connection};
 use crate::node::Node;
 use crate::request::arguments::Arguments;
 use crate::request::session::Session;
@@ -15,7 +15,7 @@ use crate::request::step::Step;
 use crate::resp::{Reply, parse_integer};
 
 pub(crate) static COMMANDS: &[Command] = &[
-    here(
+    on_connection(
         "WAIT",
         3,
         &["noscript", "blocking", IN_TURN, ANYWHERE],
@@ -25,7 +25,7 @@ pub(crate) static COMMANDS: &[Command] = &[
         wait,
     )
     .categories(&["connection", "slow"]),
-    here(
+    on_connection(
         "WAITAOF",
         4,
         &["noscript", "blocking", IN_TURN, ANYWHERE],

@@ -8,12 +8,14 @@ use replica::{Answer, ByteString, CellId, CellKind, Keys, Operation, Read};
 use crate::acl::Access;
 use crate::command::data::strings::{cut_range, range_of, replace};
 use crate::command::limits::check_name;
-use crate::command::requests::{Asker, call_at, read_kind, request};
+use crate::command::requests::{RequestOptions, call_at, read_kind, request};
 use crate::command::spec::access;
 use crate::command::spec::access::KeyAccess;
 use crate::command::spec::events::Events;
 use crate::command::spec::flags::Flags;
-use crate::command::spec::{Command, KeyPlaces, ONE_KEY, READ, READ_FAST, WRITE, WRITE_IN_TURN, here, there};
+use crate::command::spec::{
+    Command, KeySpec, ONE_KEY, READ, READ_FAST, WRITE, WRITE_IN_TURN, on_connection, on_coordinator,
+};
 use crate::keyspace::dump::Contents;
 use crate::node::Node;
 use crate::request::arguments::Arguments;
@@ -27,28 +29,28 @@ use crate::resp::{Reply, parse_integer};
 const GROUP: &str = "bitmap";
 
 pub(crate) static COMMANDS: &[Command] = &[
-    there("SETBIT", 4, WRITE, ONE_KEY, GROUP, "Writes a bit.", setbit)
+    on_coordinator("SETBIT", 4, WRITE, ONE_KEY, GROUP, "Writes a bit.", setbit)
         .with(Flags::READS_STRING)
         .access(KeyAccess::All(Access::BOTH))
         .notifies(Events::IfWritten("setbit")),
-    here("GETBIT", 3, READ_FAST, ONE_KEY, GROUP, "A bit.", getbit),
-    here("BITCOUNT", -2, READ, ONE_KEY, GROUP, "How many bits are set.", bitcount),
-    here("BITPOS", -3, READ, ONE_KEY, GROUP, "The first bit of a kind.", bitpos),
-    here(
+    on_connection("GETBIT", 3, READ_FAST, ONE_KEY, GROUP, "A bit.", getbit),
+    on_connection("BITCOUNT", -2, READ, ONE_KEY, GROUP, "How many bits are set.", bitcount),
+    on_connection("BITPOS", -3, READ, ONE_KEY, GROUP, "The first bit of a kind.", bitpos),
+    on_connection(
         "BITOP",
         -4,
         WRITE_IN_TURN,
-        KeyPlaces::Fixed(2, -1, 1),
+        KeySpec::Fixed(2, -1, 1),
         GROUP,
         "Combines strings bit by bit; reads, then writes.",
         bitop,
     )
     .access(KeyAccess::FirstAndRest(Access::WRITE, Access::READ)),
-    there("BITFIELD", -2, WRITE, ONE_KEY, GROUP, "Reads and writes integers of any width.", bitfield)
+    on_coordinator("BITFIELD", -2, WRITE, ONE_KEY, GROUP, "Reads and writes integers of any width.", bitfield)
         .with(Flags::READS_STRING)
         .access(KeyAccess::ByArguments(access::of_bitfield))
         .notifies(Events::IfWritten("setbit")),
-    here("BITFIELD_RO", -2, READ_FAST, ONE_KEY, GROUP, "Reads integers of any width.", bitfield_ro),
+    on_connection("BITFIELD_RO", -2, READ_FAST, ONE_KEY, GROUP, "Reads integers of any width.", bitfield_ro),
 ];
 
 /// How many different keys BITOP reads at once.
@@ -229,7 +231,7 @@ fn bitop(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> 
         return Reply::error(format!("ERR BITOP takes up to {BITOP_KEYS} different keys")).into();
     }
     let (requests, counts): (_, Vec<bool>) = distinct.into_iter().map(|(key, counts)| (ask(key), counts)).unzip();
-    let (to, asker) = (arguments.get(2).to_vec(), Asker::of(session));
+    let (to, asker) = (arguments.get(2).to_vec(), RequestOptions::of(session));
     Step::Ask(
         requests,
         Box::new(move |answers, node| {

@@ -6,12 +6,14 @@ use replica::{Answer, CellKind, Keys, Observed, Operation, Read, Write};
 
 use crate::acl::Access;
 use crate::command::limits::check_name;
-use crate::command::requests::{Asker, call, call_at, read, request};
+use crate::command::requests::{RequestOptions, call, call_at, read, request};
 use crate::command::spec::access::KeyAccess;
 use crate::command::spec::events;
 use crate::command::spec::events::Events;
 use crate::command::spec::subcommands;
-use crate::command::spec::{Command, ONE_KEY, READ, SECOND, TWO_KEYS, WRITE, WRITE_IN_TURN, here, there};
+use crate::command::spec::{
+    Command, ONE_KEY, READ, SECOND, TWO_KEYS, WRITE, WRITE_IN_TURN, on_connection, on_coordinator,
+};
 use crate::keyspace::dump::Dump;
 use crate::node::Node;
 use crate::os::memory::memory as memory_of_process;
@@ -25,24 +27,32 @@ use crate::resp::{Reply, parse_integer};
 const GROUP: &str = "generic";
 
 pub(crate) static COMMANDS: &[Command] = &[
-    here("RENAME", 3, WRITE_IN_TURN, TWO_KEYS, GROUP, "Gives a key another name; at one moment within a slot.", rename)
-        .and_there(rename_there)
-        .access(KeyAccess::FirstAndRest(Access::BOTH, Access::WRITE))
-        .notifies(Events::Custom(events::rename)),
-    here("RENAMENX", 3, WRITE_IN_TURN, TWO_KEYS, GROUP, "The same, if there is no such key yet.", renamenx)
-        .and_there(renamenx_there)
+    on_connection(
+        "RENAME",
+        3,
+        WRITE_IN_TURN,
+        TWO_KEYS,
+        GROUP,
+        "Gives a key another name; at one moment within a slot.",
+        rename,
+    )
+    .and_on_coordinator(rename_on_coordinator)
+    .access(KeyAccess::FirstAndRest(Access::BOTH, Access::WRITE))
+    .notifies(Events::Custom(events::rename)),
+    on_connection("RENAMENX", 3, WRITE_IN_TURN, TWO_KEYS, GROUP, "The same, if there is no such key yet.", renamenx)
+        .and_on_coordinator(renamenx_on_coordinator)
         .access(KeyAccess::FirstAndRest(Access::BOTH, Access::WRITE))
         .categories(&["keyspace", "write", "fast"])
         .notifies(Events::Custom(events::rename)),
-    here("COPY", -3, WRITE_IN_TURN, TWO_KEYS, GROUP, "Copies a key; at one moment within a slot.", copy)
-        .and_there(copy_there)
+    on_connection("COPY", -3, WRITE_IN_TURN, TWO_KEYS, GROUP, "Copies a key; at one moment within a slot.", copy)
+        .and_on_coordinator(copy_on_coordinator)
         .access(KeyAccess::FirstAndRest(Access::READ, Access::WRITE))
         .notifies(Events::Custom(events::copy)),
-    here("DUMP", 2, READ, ONE_KEY, GROUP, "A key as bytes, in a format of its own.", dump),
-    there("RESTORE", -4, WRITE, ONE_KEY, GROUP, "A key from what DUMP gave.", restore)
+    on_connection("DUMP", 2, READ, ONE_KEY, GROUP, "A key as bytes, in a format of its own.", dump),
+    on_coordinator("RESTORE", -4, WRITE, ONE_KEY, GROUP, "A key from what DUMP gave.", restore)
         .categories(&["keyspace", "write", "dangerous", "slow"])
         .notifies(Events::Custom(events::restore)),
-    here(
+    on_connection(
         "OBJECT",
         -2,
         READ,
@@ -53,7 +63,7 @@ pub(crate) static COMMANDS: &[Command] = &[
     )
     .access(KeyAccess::All(Access::NONE))
     .subcommands(subcommands::OBJECT),
-    here("MEMORY", -2, READ, SECOND, "server", "USAGE key: about how many bytes it takes here.", memory)
+    on_connection("MEMORY", -2, READ, SECOND, "server", "USAGE key: about how many bytes it takes here.", memory)
         .access(KeyAccess::All(Access::NONE))
         .subcommands(subcommands::MEMORY),
 ];
@@ -138,7 +148,7 @@ fn transfer(arguments: &Arguments<'_>, session: &Session, node: &Arc<Node>, tran
     if let Err(refused) = check_name(node, from).and_then(|()| check_name(node, to)) {
         return refused.into();
     }
-    let (asker, from_key, to) = (Asker::of(session), from.to_vec(), to.to_vec());
+    let (asker, from_key, to) = (RequestOptions::of(session), from.to_vec(), to.to_vec());
     Step::ask_one(request(session, node, from, Operation::Read(Read::All)), move |answer, node| {
         let Answer::Found(found) = answer else { return refusal(&answer, node).into() };
         let Some(dump) = Dump::of(&found) else { return (transfer.missing)().into() };
@@ -160,15 +170,15 @@ fn transfer(arguments: &Arguments<'_>, session: &Session, node: &Arc<Node>, tran
     })
 }
 
-fn rename_there(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) -> Done {
+fn rename_on_coordinator(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) -> Done {
     transfer_there(arguments, keys, node, RENAME)
 }
 
-fn renamenx_there(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) -> Done {
+fn renamenx_on_coordinator(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) -> Done {
     transfer_there(arguments, keys, node, RENAMENX)
 }
 
-fn copy_there(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) -> Done {
+fn copy_on_coordinator(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) -> Done {
     if arguments.get(1) == arguments.get(2) {
         return Err(same_key().into());
     }

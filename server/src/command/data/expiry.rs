@@ -8,7 +8,7 @@ use crate::command::requests::read;
 use crate::command::spec::events;
 use crate::command::spec::events::Events;
 use crate::command::spec::flags::Flags;
-use crate::command::spec::{Command, ONE_KEY, READ_FAST, REMOVE_FAST, WRITE_FAST, here, there};
+use crate::command::spec::{Command, ONE_KEY, READ_FAST, REMOVE_FAST, WRITE_FAST, on_connection, on_coordinator};
 use crate::node::Node;
 use crate::request::arguments::Arguments;
 use crate::request::error::{Done, Refused};
@@ -20,25 +20,33 @@ use crate::resp::Reply;
 const GROUP: &str = "generic";
 
 pub(crate) static COMMANDS: &[Command] = &[
-    there("EXPIRE", -3, WRITE_FAST, ONE_KEY, GROUP, "Lets a key end after seconds.", expire)
+    on_coordinator("EXPIRE", -3, WRITE_FAST, ONE_KEY, GROUP, "Lets a key end after seconds.", expire)
         .with(Flags::SETS_TTL)
         .notifies(Events::Custom(events::expire)),
-    there("PEXPIRE", -3, WRITE_FAST, ONE_KEY, GROUP, "Lets a key end after milliseconds.", pexpire)
+    on_coordinator("PEXPIRE", -3, WRITE_FAST, ONE_KEY, GROUP, "Lets a key end after milliseconds.", pexpire)
         .with(Flags::SETS_TTL)
         .notifies(Events::Custom(events::expire)),
-    there("EXPIREAT", -3, WRITE_FAST, ONE_KEY, GROUP, "Lets a key end at a second since 1970.", expireat)
+    on_coordinator("EXPIREAT", -3, WRITE_FAST, ONE_KEY, GROUP, "Lets a key end at a second since 1970.", expireat)
         .with(Flags::SETS_TTL)
         .notifies(Events::Custom(events::expire)),
-    there("PEXPIREAT", -3, WRITE_FAST, ONE_KEY, GROUP, "Lets a key end at a millisecond since 1970.", pexpireat)
-        .with(Flags::SETS_TTL)
-        .notifies(Events::Custom(events::expire)),
-    there("PERSIST", 2, REMOVE_FAST, ONE_KEY, GROUP, "Lets a key stay.", persist)
+    on_coordinator(
+        "PEXPIREAT",
+        -3,
+        WRITE_FAST,
+        ONE_KEY,
+        GROUP,
+        "Lets a key end at a millisecond since 1970.",
+        pexpireat,
+    )
+    .with(Flags::SETS_TTL)
+    .notifies(Events::Custom(events::expire)),
+    on_coordinator("PERSIST", 2, REMOVE_FAST, ONE_KEY, GROUP, "Lets a key stay.", persist)
         .with(Flags::IDEMPOTENT)
         .notifies(Events::IfPositive("persist")),
-    here("TTL", 2, READ_FAST, ONE_KEY, GROUP, "How many seconds are left.", ttl),
-    here("PTTL", 2, READ_FAST, ONE_KEY, GROUP, "How many milliseconds are left.", pttl),
-    here("EXPIRETIME", 2, READ_FAST, ONE_KEY, GROUP, "At which second since 1970 it ends.", expiretime),
-    here("PEXPIRETIME", 2, READ_FAST, ONE_KEY, GROUP, "At which millisecond since 1970 it ends.", pexpiretime),
+    on_connection("TTL", 2, READ_FAST, ONE_KEY, GROUP, "How many seconds are left.", ttl),
+    on_connection("PTTL", 2, READ_FAST, ONE_KEY, GROUP, "How many milliseconds are left.", pttl),
+    on_connection("EXPIRETIME", 2, READ_FAST, ONE_KEY, GROUP, "At which second since 1970 it ends.", expiretime),
+    on_connection("PEXPIRETIME", 2, READ_FAST, ONE_KEY, GROUP, "At which millisecond since 1970 it ends.", pexpiretime),
 ];
 
 /// How a client says when a key ends.

@@ -6,15 +6,15 @@ use std::sync::Arc;
 use replica::{Answer, ByteString, CellId, CellKind, Found, Keys, Operation, Read};
 
 use crate::acl::Access;
-use crate::command::data::sorted::{put, zadd, zadd_there};
+use crate::command::data::sorted::{put, zadd, zadd_on_coordinator};
 use crate::command::limits::{check_member, check_name};
-use crate::command::requests::{Asker, read_kind, request};
+use crate::command::requests::{RequestOptions, read_kind, request};
 use crate::command::spec::access;
 use crate::command::spec::access::KeyAccess;
 use crate::command::spec::events;
 use crate::command::spec::events::Events;
 use crate::command::spec::flags::Flags;
-use crate::command::spec::{Command, ONE_KEY, READ, TWO_KEYS, WRITE, WRITE_IN_TURN, here};
+use crate::command::spec::{Command, ONE_KEY, READ, TWO_KEYS, WRITE, WRITE_IN_TURN, on_connection};
 use crate::keyspace::dump::score_of;
 use crate::keyspace::geo::{Area, Place};
 use crate::node::Node;
@@ -27,14 +27,14 @@ use crate::resp::Reply;
 const GROUP: &str = "geo";
 
 pub(crate) static COMMANDS: &[Command] = &[
-    here("GEOADD", -5, WRITE, ONE_KEY, GROUP, "Puts members at places.", add)
-        .and_there(add_there)
+    on_connection("GEOADD", -5, WRITE, ONE_KEY, GROUP, "Puts members at places.", add)
+        .and_on_coordinator(add_on_coordinator)
         .notifies(Events::Custom(events::zadd)),
-    here("GEOPOS", -2, READ, ONE_KEY, GROUP, "Where members are.", positions),
-    here("GEODIST", -4, READ, ONE_KEY, GROUP, "How far one member is from another.", distance),
-    here("GEOHASH", -2, READ, ONE_KEY, GROUP, "Where members are, as geohashes.", hashes),
-    here("GEOSEARCH", -7, READ, ONE_KEY, GROUP, "Members within a circle or box.", search),
-    here(
+    on_connection("GEOPOS", -2, READ, ONE_KEY, GROUP, "Where members are.", positions),
+    on_connection("GEODIST", -4, READ, ONE_KEY, GROUP, "How far one member is from another.", distance),
+    on_connection("GEOHASH", -2, READ, ONE_KEY, GROUP, "Where members are, as geohashes.", hashes),
+    on_connection("GEOSEARCH", -7, READ, ONE_KEY, GROUP, "Members within a circle or box.", search),
+    on_connection(
         "GEOSEARCHSTORE",
         -8,
         WRITE_IN_TURN,
@@ -44,12 +44,20 @@ pub(crate) static COMMANDS: &[Command] = &[
         search_and_store,
     )
     .access(KeyAccess::FirstAndRest(Access::WRITE, Access::READ)),
-    here("GEORADIUS", -6, WRITE_IN_TURN, ONE_KEY, GROUP, "Members within a circle; perhaps keeps them.", radius)
-        .with(Flags::MOVABLE_KEYS)
-        .access(KeyAccess::All(Access::READ))
-        .stores(access::stored_by_radius::<6>),
-    here("GEORADIUS_RO", -6, READ, ONE_KEY, GROUP, "Members within a circle.", radius_only_read),
-    here(
+    on_connection(
+        "GEORADIUS",
+        -6,
+        WRITE_IN_TURN,
+        ONE_KEY,
+        GROUP,
+        "Members within a circle; perhaps keeps them.",
+        radius,
+    )
+    .with(Flags::MOVABLE_KEYS)
+    .access(KeyAccess::All(Access::READ))
+    .stores(access::stored_by_radius::<6>),
+    on_connection("GEORADIUS_RO", -6, READ, ONE_KEY, GROUP, "Members within a circle.", radius_only_read),
+    on_connection(
         "GEORADIUSBYMEMBER",
         -5,
         WRITE_IN_TURN,
@@ -61,7 +69,7 @@ pub(crate) static COMMANDS: &[Command] = &[
     .with(Flags::MOVABLE_KEYS)
     .access(KeyAccess::All(Access::READ))
     .stores(access::stored_by_radius::<5>),
-    here(
+    on_connection(
         "GEORADIUSBYMEMBER_RO",
         -5,
         READ,
@@ -115,8 +123,8 @@ fn add(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> St
     }
 }
 
-fn add_there(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) -> Done {
-    zadd_there(&Arguments::kept(&as_zadd(arguments)?), keys, node)
+fn add_on_coordinator(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) -> Done {
+    zadd_on_coordinator(&Arguments::kept(&as_zadd(arguments)?), keys, node)
 }
 
 /// Reads where members are, and tells something of each.
@@ -346,7 +354,7 @@ impl Search {
         if let Err(refused) = named {
             return refused.into();
         }
-        let (asker, all) = (Asker::of(session), request(session, node, key, Operation::Read(Read::All)));
+        let (asker, all) = (RequestOptions::of(session), request(session, node, key, Operation::Read(Read::All)));
         Step::ask_one(all, move |answer, node| match answer {
             Answer::Found(found) => match self.found(&found) {
                 Ok(hits) => self.finish(hits, &asker, node),
@@ -383,7 +391,7 @@ impl Search {
         Ok(hits)
     }
 
-    fn finish(self, hits: Vec<Hit>, asker: &Asker, node: &Arc<Node>) -> Step {
+    fn finish(self, hits: Vec<Hit>, asker: &RequestOptions, node: &Arc<Node>) -> Step {
         let Some(Target { key, event, by_distance }) = &self.target else {
             return Reply::Array(hits.into_iter().map(|hit| self.show(hit)).collect()).into();
         };

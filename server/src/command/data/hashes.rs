@@ -12,11 +12,11 @@ use crate::command::data::scan::{Collection, scan};
 use crate::command::data::sets::{Draws, by_chance, drawn};
 use crate::command::data::strings::add_float;
 use crate::command::limits::{check_cells, check_member, check_value, names};
-use crate::command::requests::{looks, read_kind, write};
+use crate::command::requests::{read_kind, read_on_coordinator, write};
 use crate::command::spec::access::KeyAccess;
 use crate::command::spec::events::Events;
 use crate::command::spec::flags::Flags;
-use crate::command::spec::{Command, ONE_KEY, READ, READ_FAST, REMOVE_FAST, WRITE_FAST, here, there};
+use crate::command::spec::{Command, ONE_KEY, READ, READ_FAST, REMOVE_FAST, WRITE_FAST, on_connection, on_coordinator};
 use crate::node::Node;
 use crate::request::arguments::{Arguments, parse_float};
 use crate::request::error::Done;
@@ -28,33 +28,34 @@ use crate::resp::{Reply, parse_integer};
 const GROUP: &str = "hash";
 
 pub(crate) static COMMANDS: &[Command] = &[
-    here("HSET", -4, WRITE_FAST, ONE_KEY, GROUP, "Writes fields.", hset)
+    on_connection("HSET", -4, WRITE_FAST, ONE_KEY, GROUP, "Writes fields.", hset)
         .with(Flags::IDEMPOTENT)
         .with(Flags::BLIND_WRITE)
         .notifies(Events::Always("hset")),
-    here("HMSET", -4, WRITE_FAST, ONE_KEY, GROUP, "Writes fields.", hmset)
+    on_connection("HMSET", -4, WRITE_FAST, ONE_KEY, GROUP, "Writes fields.", hmset)
         .with(Flags::IDEMPOTENT)
         .with(Flags::BLIND_WRITE)
         .notifies(Events::Always("hset")),
-    there("HSETNX", 4, WRITE_FAST, ONE_KEY, GROUP, "Writes a field the coordinator sees no value of.", hsetnx)
+    on_coordinator("HSETNX", 4, WRITE_FAST, ONE_KEY, GROUP, "Writes a field the coordinator sees no value of.", hsetnx)
         .notifies(Events::IfPositive("hset")),
-    here("HGET", 3, READ_FAST, ONE_KEY, GROUP, "The value of a field.", hget),
-    here("HMGET", -3, READ_FAST, ONE_KEY, GROUP, "The values of fields.", hmget),
-    here("HDEL", -3, REMOVE_FAST, ONE_KEY, GROUP, "Removes what is seen of fields.", hdel)
+    on_connection("HGET", 3, READ_FAST, ONE_KEY, GROUP, "The value of a field.", hget),
+    on_connection("HMGET", -3, READ_FAST, ONE_KEY, GROUP, "The values of fields.", hmget),
+    on_connection("HDEL", -3, REMOVE_FAST, ONE_KEY, GROUP, "Removes what is seen of fields.", hdel)
         .with(Flags::IDEMPOTENT)
         .notifies(Events::IfPositive("hdel")),
-    here("HGETALL", 2, READ, ONE_KEY, GROUP, "All fields and values.", hgetall),
-    here("HKEYS", 2, READ, ONE_KEY, GROUP, "All fields.", hkeys),
-    here("HVALS", 2, READ, ONE_KEY, GROUP, "All values.", hvals),
-    here("HLEN", 2, READ_FAST, ONE_KEY, GROUP, "How many fields.", hlen).access(KeyAccess::All(Access::NONE)),
-    here("HEXISTS", 3, READ_FAST, ONE_KEY, GROUP, "Is there a field?", hexists).access(KeyAccess::All(Access::NONE)),
-    here("HSTRLEN", 3, READ_FAST, ONE_KEY, GROUP, "How long the value of a field is.", hstrlen)
+    on_connection("HGETALL", 2, READ, ONE_KEY, GROUP, "All fields and values.", hgetall),
+    on_connection("HKEYS", 2, READ, ONE_KEY, GROUP, "All fields.", hkeys),
+    on_connection("HVALS", 2, READ, ONE_KEY, GROUP, "All values.", hvals),
+    on_connection("HLEN", 2, READ_FAST, ONE_KEY, GROUP, "How many fields.", hlen).access(KeyAccess::All(Access::NONE)),
+    on_connection("HEXISTS", 3, READ_FAST, ONE_KEY, GROUP, "Is there a field?", hexists)
         .access(KeyAccess::All(Access::NONE)),
-    here("HINCRBY", 4, WRITE_FAST, ONE_KEY, GROUP, "Adds to a field; concurrent increments add up.", hincrby)
+    on_connection("HSTRLEN", 3, READ_FAST, ONE_KEY, GROUP, "How long the value of a field is.", hstrlen)
+        .access(KeyAccess::All(Access::NONE)),
+    on_connection("HINCRBY", 4, WRITE_FAST, ONE_KEY, GROUP, "Adds to a field; concurrent increments add up.", hincrby)
         .with(Flags::BLIND_WRITE)
         .access(KeyAccess::All(Access::BOTH))
         .notifies(Events::Always("hincrby")),
-    there(
+    on_coordinator(
         "HINCRBYFLOAT",
         4,
         WRITE_FAST,
@@ -66,8 +67,8 @@ pub(crate) static COMMANDS: &[Command] = &[
     .with(Flags::BLIND_WRITE)
     .access(KeyAccess::All(Access::BOTH))
     .notifies(Events::Always("hincrbyfloat")),
-    looks("HRANDFIELD", -2, READ, ONE_KEY, GROUP, "Fields by chance.", hrandfield),
-    here("HSCAN", -3, READ, ONE_KEY, GROUP, "Fields and values, page by page.", hscan),
+    read_on_coordinator("HRANDFIELD", -2, READ, ONE_KEY, GROUP, "Fields by chance.", hrandfield),
+    on_connection("HSCAN", -3, READ, ONE_KEY, GROUP, "Fields and values, page by page.", hscan),
 ];
 
 fn hset(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {

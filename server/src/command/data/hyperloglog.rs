@@ -10,11 +10,13 @@ use replica::{Answer, CellId, CellKind, Found, Keys, Operation, Read};
 use crate::acl::Access;
 use crate::command::data::hyperloglog::sketch::Sketch;
 use crate::command::limits::check_name;
-use crate::command::requests::{Asker, call_at, no_owner, request};
+use crate::command::requests::{RequestOptions, call_at, no_owner, request};
 use crate::command::spec::access::KeyAccess;
 use crate::command::spec::events::Events;
 use crate::command::spec::flags::Flags;
-use crate::command::spec::{ALL_KEYS, Command, ONE_KEY, READ, WRITE_FAST, WRITE_IN_TURN, here, there};
+use crate::command::spec::{
+    ALL_KEYS, Command, ONE_KEY, READ, WRITE_FAST, WRITE_IN_TURN, on_connection, on_coordinator,
+};
 use crate::node::Node;
 use crate::request::arguments::Arguments;
 use crate::request::call::Call;
@@ -29,16 +31,48 @@ pub(crate) use sketch::is_redis_sketch;
 const GROUP: &str = "hyperloglog";
 
 pub(crate) static COMMANDS: &[Command] = &[
-    there("PFADD", -2, WRITE_FAST, ONE_KEY, GROUP, "Adds things; what is added at once is all counted.", pfadd)
-        .with(Flags::IDEMPOTENT)
-        .with(Flags::BLIND_WRITE)
-        .notifies(Events::IfPositive("pfadd")),
-    here("PFCOUNT", -2, READ, ALL_KEYS, GROUP, "About how many different things there are in all keys.", pfcount),
-    here("PFMERGE", -2, WRITE_IN_TURN, ALL_KEYS, GROUP, "Joins keys into the first; reads, then writes.", pfmerge)
-        .access(KeyAccess::FirstAndRest(Access::BOTH, Access::READ)),
-    there("DOT.PFJOIN", 3, &["write", "denyoom", "hidden"], ONE_KEY, GROUP, "Joins registers into a key.", join)
-        .with(Flags::NOTIFIES_MISS)
-        .notifies(Events::Always("pfadd")),
+    on_coordinator(
+        "PFADD",
+        -2,
+        WRITE_FAST,
+        ONE_KEY,
+        GROUP,
+        "Adds things; what is added at once is all counted.",
+        pfadd,
+    )
+    .with(Flags::IDEMPOTENT)
+    .with(Flags::BLIND_WRITE)
+    .notifies(Events::IfPositive("pfadd")),
+    on_connection(
+        "PFCOUNT",
+        -2,
+        READ,
+        ALL_KEYS,
+        GROUP,
+        "About how many different things there are in all keys.",
+        pfcount,
+    ),
+    on_connection(
+        "PFMERGE",
+        -2,
+        WRITE_IN_TURN,
+        ALL_KEYS,
+        GROUP,
+        "Joins keys into the first; reads, then writes.",
+        pfmerge,
+    )
+    .access(KeyAccess::FirstAndRest(Access::BOTH, Access::READ)),
+    on_coordinator(
+        "DOT.PFJOIN",
+        3,
+        &["write", "denyoom", "hidden"],
+        ONE_KEY,
+        GROUP,
+        "Joins registers into a key.",
+        join,
+    )
+    .with(Flags::NOTIFIES_MISS)
+    .notifies(Events::Always("pfadd")),
 ];
 
 fn not_one() -> Refused {
@@ -132,7 +166,7 @@ fn pfcount(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -
 }
 
 fn pfmerge(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
-    let (to, asker, keeper) = (arguments.get(1).to_vec(), Asker::of(session), Arc::clone(node));
+    let (to, asker, keeper) = (arguments.get(1).to_vec(), RequestOptions::of(session), Arc::clone(node));
     together(arguments, session, node, move |all| {
         let put = [b"DOT.PFJOIN".to_vec(), to.clone(), all.to_bytes()].map(replica::ByteString);
         call_at(&to, &Call::Command(put.into()), &asker, &keeper)

@@ -11,7 +11,7 @@ use crate::command::requests::{everywhere, note_all, read, request, tell_missed}
 use crate::command::spec::access::KeyAccess;
 use crate::command::spec::flags::Flags;
 use crate::command::spec::{
-    ALL, ALL_KEYS, Command, IN_TURN, NO_KEYS, ONE_KEY, READ_FAST, REMOVE, REMOVE_FAST, REMOVE_IN_TURN, here,
+    ALL, ALL_KEYS, Command, IN_TURN, NO_KEYS, ONE_KEY, READ_FAST, REMOVE, REMOVE_FAST, REMOVE_IN_TURN, on_connection,
 };
 use crate::glob;
 use crate::keyspace::merge_report::type_name;
@@ -39,31 +39,37 @@ const GROUP: &str = "generic";
 const READ_ALL: &[&str] = &["readonly", IN_TURN, ALL];
 
 pub(crate) static COMMANDS: &[Command] = &[
-    here("DEL", -2, REMOVE, ALL_KEYS, GROUP, "Removes what is seen of keys.", del).with(Flags::IDEMPOTENT),
-    here("UNLINK", -2, REMOVE_FAST, ALL_KEYS, GROUP, "Removes what is seen of keys.", del).with(Flags::IDEMPOTENT),
-    here("EXISTS", -2, READ_FAST, ALL_KEYS, GROUP, "How many of the keys there are.", exists)
+    on_connection("DEL", -2, REMOVE, ALL_KEYS, GROUP, "Removes what is seen of keys.", del).with(Flags::IDEMPOTENT),
+    on_connection("UNLINK", -2, REMOVE_FAST, ALL_KEYS, GROUP, "Removes what is seen of keys.", del)
+        .with(Flags::IDEMPOTENT),
+    on_connection("EXISTS", -2, READ_FAST, ALL_KEYS, GROUP, "How many of the keys there are.", exists)
         .access(KeyAccess::All(Access::NONE)),
-    here("TOUCH", -2, READ_FAST, ALL_KEYS, GROUP, "How many of the keys there are.", exists)
+    on_connection("TOUCH", -2, READ_FAST, ALL_KEYS, GROUP, "How many of the keys there are.", exists)
         .access(KeyAccess::All(Access::NONE)),
-    here("TYPE", 2, READ_FAST, ONE_KEY, GROUP, "The type of a key.", kind).access(KeyAccess::All(Access::NONE)),
-    here("SCAN", -2, READ_ALL, NO_KEYS, GROUP, "Keys, page by page; from any node.", scan),
-    here("KEYS", 2, READ_ALL, NO_KEYS, GROUP, "All keys that match.", keys_like).categories(&[
+    on_connection("TYPE", 2, READ_FAST, ONE_KEY, GROUP, "The type of a key.", kind)
+        .access(KeyAccess::All(Access::NONE)),
+    on_connection("SCAN", -2, READ_ALL, NO_KEYS, GROUP, "Keys, page by page; from any node.", scan),
+    on_connection("KEYS", 2, READ_ALL, NO_KEYS, GROUP, "All keys that match.", keys_like).categories(&[
         "keyspace",
         "read",
         "dangerous",
         "slow",
     ]),
-    here("RANDOMKEY", 1, READ_ALL, NO_KEYS, GROUP, "Some key.", randomkey),
-    here("DBSIZE", 1, READ_ALL, NO_KEYS, "server", "How many keys; each counted once.", dbsize)
+    on_connection("RANDOMKEY", 1, READ_ALL, NO_KEYS, GROUP, "Some key.", randomkey),
+    on_connection("DBSIZE", 1, READ_ALL, NO_KEYS, "server", "How many keys; each counted once.", dbsize)
         .categories(&["keyspace", "read", "fast"]),
-    here("FLUSHALL", -1, REMOVE_IN_TURN, NO_KEYS, "server", "Removes everything that is seen, on all nodes.", flushall)
+    on_connection(
+        "FLUSHALL",
+        -1,
+        REMOVE_IN_TURN,
+        NO_KEYS,
+        "server",
+        "Removes everything that is seen, on all nodes.",
+        flushall,
+    )
+    .categories(&["keyspace", "write", "dangerous", "slow"]),
+    on_connection("FLUSHDB", -1, REMOVE_IN_TURN, NO_KEYS, "server", "The same: there is one database.", flushall)
         .categories(&["keyspace", "write", "dangerous", "slow"]),
-    here("FLUSHDB", -1, REMOVE_IN_TURN, NO_KEYS, "server", "The same: there is one database.", flushall).categories(&[
-        "keyspace",
-        "write",
-        "dangerous",
-        "slow",
-    ]),
 ];
 
 fn for_each_key(

@@ -9,14 +9,14 @@ use replica::{ByteString, CellKind, CellState, Keys, Position, Read, Start, Writ
 use crate::acl::Access;
 use crate::command::data::blocking;
 use crate::command::limits::check_name;
-use crate::command::requests::{looks, read_kind};
+use crate::command::requests::{read_kind, read_on_coordinator};
 use crate::command::spec::access::KeyAccess;
 use crate::command::spec::events;
 use crate::command::spec::events::Events;
 use crate::command::spec::flags::Flags;
 use crate::command::spec::{
     ALL_BUT_LAST, COUNTED, COUNTED_LATER, Command, IN_TURN, ONE_KEY, READ, READ_FAST, REMOVE, REMOVE_FAST,
-    REMOVE_IN_TURN, TWO_KEYS, WRITE, WRITE_FAST, here, there,
+    REMOVE_IN_TURN, TWO_KEYS, WRITE, WRITE_FAST, on_connection, on_coordinator,
 };
 use crate::node::Node;
 use crate::request::arguments::Arguments;
@@ -30,38 +30,63 @@ const GROUP: &str = "list";
 const BLOCKING: &[&str] = &["write", "noscript", "blocking", IN_TURN];
 
 pub(crate) static COMMANDS: &[Command] = &[
-    there("LPUSH", -3, WRITE_FAST, ONE_KEY, GROUP, "Puts elements before the first.", lpush)
+    on_coordinator("LPUSH", -3, WRITE_FAST, ONE_KEY, GROUP, "Puts elements before the first.", lpush)
         .with(Flags::BLIND_WRITE)
         .notifies(Events::IfPositive("lpush")),
-    there("RPUSH", -3, WRITE_FAST, ONE_KEY, GROUP, "Puts elements behind the last.", rpush)
+    on_coordinator("RPUSH", -3, WRITE_FAST, ONE_KEY, GROUP, "Puts elements behind the last.", rpush)
         .with(Flags::BLIND_WRITE)
         .notifies(Events::IfPositive("rpush")),
-    there("LPUSHX", -3, WRITE_FAST, ONE_KEY, GROUP, "The same, if there is a list.", lpushx)
+    on_coordinator("LPUSHX", -3, WRITE_FAST, ONE_KEY, GROUP, "The same, if there is a list.", lpushx)
         .notifies(Events::IfPositive("lpush")),
-    there("RPUSHX", -3, WRITE_FAST, ONE_KEY, GROUP, "The same, if there is a list.", rpushx)
+    on_coordinator("RPUSHX", -3, WRITE_FAST, ONE_KEY, GROUP, "The same, if there is a list.", rpushx)
         .notifies(Events::IfPositive("rpush")),
-    there("LPOP", -2, REMOVE_FAST, ONE_KEY, GROUP, "Takes the first; on two sides of a partition perhaps twice.", lpop)
-        .access(KeyAccess::All(Access::BOTH))
-        .notifies(Events::IfWritten("lpop")),
-    there("RPOP", -2, REMOVE_FAST, ONE_KEY, GROUP, "Takes the last; on two sides of a partition perhaps twice.", rpop)
-        .access(KeyAccess::All(Access::BOTH))
-        .notifies(Events::IfWritten("rpop")),
-    here("LLEN", 2, READ_FAST, ONE_KEY, GROUP, "How many elements.", llen).access(KeyAccess::All(Access::NONE)),
-    here("LRANGE", 4, READ, ONE_KEY, GROUP, "Elements from one place to another.", lrange),
-    here("LINDEX", 3, READ, ONE_KEY, GROUP, "The element at a place.", lindex),
-    looks("LPOS", -3, READ, ONE_KEY, GROUP, "Where an element stands.", lpos),
-    there("LSET", 4, WRITE, ONE_KEY, GROUP, "Replaces the element at a place.", lset)
+    on_coordinator(
+        "LPOP",
+        -2,
+        REMOVE_FAST,
+        ONE_KEY,
+        GROUP,
+        "Takes the first; on two sides of a partition perhaps twice.",
+        lpop,
+    )
+    .access(KeyAccess::All(Access::BOTH))
+    .notifies(Events::IfWritten("lpop")),
+    on_coordinator(
+        "RPOP",
+        -2,
+        REMOVE_FAST,
+        ONE_KEY,
+        GROUP,
+        "Takes the last; on two sides of a partition perhaps twice.",
+        rpop,
+    )
+    .access(KeyAccess::All(Access::BOTH))
+    .notifies(Events::IfWritten("rpop")),
+    on_connection("LLEN", 2, READ_FAST, ONE_KEY, GROUP, "How many elements.", llen)
+        .access(KeyAccess::All(Access::NONE)),
+    on_connection("LRANGE", 4, READ, ONE_KEY, GROUP, "Elements from one place to another.", lrange),
+    on_connection("LINDEX", 3, READ, ONE_KEY, GROUP, "The element at a place.", lindex),
+    read_on_coordinator("LPOS", -3, READ, ONE_KEY, GROUP, "Where an element stands.", lpos),
+    on_coordinator("LSET", 4, WRITE, ONE_KEY, GROUP, "Replaces the element at a place.", lset)
         .notifies(Events::IfWritten("lset")),
-    there("LINSERT", 5, WRITE, ONE_KEY, GROUP, "Puts an element before or behind another.", linsert)
+    on_coordinator("LINSERT", 5, WRITE, ONE_KEY, GROUP, "Puts an element before or behind another.", linsert)
         .notifies(Events::IfPositive("linsert")),
-    there("LREM", 4, REMOVE, ONE_KEY, GROUP, "Removes elements that equal one.", lrem)
+    on_coordinator("LREM", 4, REMOVE, ONE_KEY, GROUP, "Removes elements that equal one.", lrem)
         .notifies(Events::IfPositive("lrem")),
-    there("LTRIM", 4, REMOVE, ONE_KEY, GROUP, "Removes what is outside of a range.", ltrim)
+    on_coordinator("LTRIM", 4, REMOVE, ONE_KEY, GROUP, "Removes what is outside of a range.", ltrim)
         .notifies(Events::Custom(events::ltrim)),
-    there("LMOVE", 5, WRITE, TWO_KEYS, GROUP, "Takes from one list and puts into another, of one slot.", lmove)
-        .access(KeyAccess::FirstAndRest(Access::BOTH, Access::WRITE))
-        .notifies(Events::Custom(events::lmove)),
-    there(
+    on_coordinator(
+        "LMOVE",
+        5,
+        WRITE,
+        TWO_KEYS,
+        GROUP,
+        "Takes from one list and puts into another, of one slot.",
+        lmove,
+    )
+    .access(KeyAccess::FirstAndRest(Access::BOTH, Access::WRITE))
+    .notifies(Events::Custom(events::lmove)),
+    on_coordinator(
         "RPOPLPUSH",
         3,
         WRITE,
@@ -72,11 +97,11 @@ pub(crate) static COMMANDS: &[Command] = &[
     )
     .access(KeyAccess::FirstAndRest(Access::BOTH, Access::WRITE))
     .notifies(Events::Custom(events::rpoplpush)),
-    here("LMPOP", -4, REMOVE_IN_TURN, COUNTED, GROUP, "Takes from the first list that has something.", lmpop)
-        .and_there(lmpop_there)
+    on_connection("LMPOP", -4, REMOVE_IN_TURN, COUNTED, GROUP, "Takes from the first list that has something.", lmpop)
+        .and_on_coordinator(lmpop_on_coordinator)
         .access(KeyAccess::All(Access::BOTH))
         .notifies(Events::Custom(events::lmpop)),
-    here(
+    on_connection(
         "BLPOP",
         -3,
         BLOCKING,
@@ -86,7 +111,7 @@ pub(crate) static COMMANDS: &[Command] = &[
         blpop,
     )
     .access(KeyAccess::All(Access::BOTH)),
-    here(
+    on_connection(
         "BRPOP",
         -3,
         BLOCKING,
@@ -96,11 +121,11 @@ pub(crate) static COMMANDS: &[Command] = &[
         brpop,
     )
     .access(KeyAccess::All(Access::BOTH)),
-    here("BLMOVE", 6, BLOCKING, TWO_KEYS, GROUP, "LMOVE; waits for an element.", blmove)
+    on_connection("BLMOVE", 6, BLOCKING, TWO_KEYS, GROUP, "LMOVE; waits for an element.", blmove)
         .access(KeyAccess::FirstAndRest(Access::BOTH, Access::WRITE)),
-    here("BRPOPLPUSH", 4, BLOCKING, TWO_KEYS, GROUP, "RPOPLPUSH; waits for an element.", brpoplpush)
+    on_connection("BRPOPLPUSH", 4, BLOCKING, TWO_KEYS, GROUP, "RPOPLPUSH; waits for an element.", brpoplpush)
         .access(KeyAccess::FirstAndRest(Access::BOTH, Access::WRITE)),
-    here("BLMPOP", -5, BLOCKING, COUNTED_LATER, GROUP, "LMPOP; waits for an element.", blmpop)
+    on_connection("BLMPOP", -5, BLOCKING, COUNTED_LATER, GROUP, "LMPOP; waits for an element.", blmpop)
         .access(KeyAccess::All(Access::BOTH)),
 ];
 
@@ -455,7 +480,7 @@ fn lmpop_options<'a>(arguments: &Arguments<'a>) -> Result<(Vec<&'a [u8]>, End, u
     Ok((named, end, count))
 }
 
-fn lmpop_there(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, _: &Arc<Node>) -> Done {
+fn lmpop_on_coordinator(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, _: &Arc<Node>) -> Done {
     let (named, end, count) = lmpop_options(arguments)?;
     for key in named {
         let taken = pop(keys, key, end, count)?;

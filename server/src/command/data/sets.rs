@@ -9,13 +9,14 @@ use replica::{Answer, ByteString, CellId, CellKind, Found, Keys, Operation, Read
 use crate::acl::Access;
 use crate::command::data::scan::{Collection, scan};
 use crate::command::limits::{check_member, check_name, names};
-use crate::command::requests::{Asker, call_at, looks, read_kind, request, write};
+use crate::command::requests::{RequestOptions, call_at, read_kind, read_on_coordinator, request, write};
 use crate::command::spec::access::KeyAccess;
 use crate::command::spec::events;
 use crate::command::spec::events::Events;
 use crate::command::spec::flags::Flags;
 use crate::command::spec::{
-    ALL_KEYS, COUNTED, Command, ONE_KEY, READ, READ_FAST, REMOVE_FAST, TWO_KEYS, WRITE_FAST, WRITE_IN_TURN, here, there,
+    ALL_KEYS, COUNTED, Command, ONE_KEY, READ, READ_FAST, REMOVE_FAST, TWO_KEYS, WRITE_FAST, WRITE_IN_TURN,
+    on_connection, on_coordinator,
 };
 use crate::keyspace::dump::Contents;
 use crate::node::Node;
@@ -30,18 +31,20 @@ use crate::resp::{Reply, parse_integer};
 const GROUP: &str = "set";
 
 pub(crate) static COMMANDS: &[Command] = &[
-    here("SADD", -3, WRITE_FAST, ONE_KEY, GROUP, "Adds members.", sadd)
+    on_connection("SADD", -3, WRITE_FAST, ONE_KEY, GROUP, "Adds members.", sadd)
         .with(Flags::IDEMPOTENT)
         .with(Flags::BLIND_WRITE)
         .notifies(Events::IfPositive("sadd")),
-    here("SREM", -3, REMOVE_FAST, ONE_KEY, GROUP, "Removes what is seen of members.", srem)
+    on_connection("SREM", -3, REMOVE_FAST, ONE_KEY, GROUP, "Removes what is seen of members.", srem)
         .with(Flags::IDEMPOTENT)
         .notifies(Events::IfPositive("srem")),
-    here("SMEMBERS", 2, READ, ONE_KEY, GROUP, "All members.", smembers),
-    here("SISMEMBER", 3, READ_FAST, ONE_KEY, GROUP, "Is it a member?", sismember).access(KeyAccess::All(Access::NONE)),
-    here("SMISMEMBER", -3, READ_FAST, ONE_KEY, GROUP, "Which of them are members?", smismember),
-    here("SCARD", 2, READ_FAST, ONE_KEY, GROUP, "How many members.", scard).access(KeyAccess::All(Access::NONE)),
-    there(
+    on_connection("SMEMBERS", 2, READ, ONE_KEY, GROUP, "All members.", smembers),
+    on_connection("SISMEMBER", 3, READ_FAST, ONE_KEY, GROUP, "Is it a member?", sismember)
+        .access(KeyAccess::All(Access::NONE)),
+    on_connection("SMISMEMBER", -3, READ_FAST, ONE_KEY, GROUP, "Which of them are members?", smismember),
+    on_connection("SCARD", 2, READ_FAST, ONE_KEY, GROUP, "How many members.", scard)
+        .access(KeyAccess::All(Access::NONE)),
+    on_coordinator(
         "SPOP",
         -2,
         REMOVE_FAST,
@@ -52,16 +55,16 @@ pub(crate) static COMMANDS: &[Command] = &[
     )
     .access(KeyAccess::All(Access::BOTH))
     .notifies(Events::IfWritten("spop")),
-    looks("SRANDMEMBER", -2, READ, ONE_KEY, GROUP, "Members by chance.", srandmember),
-    there("SMOVE", 4, WRITE_FAST, TWO_KEYS, GROUP, "Moves a member to another set of the slot.", smove)
+    read_on_coordinator("SRANDMEMBER", -2, READ, ONE_KEY, GROUP, "Members by chance.", srandmember),
+    on_coordinator("SMOVE", 4, WRITE_FAST, TWO_KEYS, GROUP, "Moves a member to another set of the slot.", smove)
         .access(KeyAccess::FirstAndRest(Access::BOTH, Access::WRITE))
         .notifies(Events::Custom(events::smove)),
-    here("SSCAN", -3, READ, ONE_KEY, GROUP, "Members, page by page.", sscan),
-    here("SINTER", -2, READ, ALL_KEYS, GROUP, "What is in all sets.", sinter),
-    here("SUNION", -2, READ, ALL_KEYS, GROUP, "What is in any set.", sunion),
-    here("SDIFF", -2, READ, ALL_KEYS, GROUP, "What is in the first set and in no other.", sdiff),
-    here("SINTERCARD", -3, READ, COUNTED, GROUP, "How many are in all sets.", sintercard),
-    here(
+    on_connection("SSCAN", -3, READ, ONE_KEY, GROUP, "Members, page by page.", sscan),
+    on_connection("SINTER", -2, READ, ALL_KEYS, GROUP, "What is in all sets.", sinter),
+    on_connection("SUNION", -2, READ, ALL_KEYS, GROUP, "What is in any set.", sunion),
+    on_connection("SDIFF", -2, READ, ALL_KEYS, GROUP, "What is in the first set and in no other.", sdiff),
+    on_connection("SINTERCARD", -3, READ, COUNTED, GROUP, "How many are in all sets.", sintercard),
+    on_connection(
         "SINTERSTORE",
         -3,
         WRITE_IN_TURN,
@@ -71,7 +74,7 @@ pub(crate) static COMMANDS: &[Command] = &[
         sinterstore,
     )
     .access(KeyAccess::FirstAndRest(Access::WRITE, Access::READ)),
-    here(
+    on_connection(
         "SUNIONSTORE",
         -3,
         WRITE_IN_TURN,
@@ -81,7 +84,7 @@ pub(crate) static COMMANDS: &[Command] = &[
         sunionstore,
     )
     .access(KeyAccess::FirstAndRest(Access::WRITE, Access::READ)),
-    here(
+    on_connection(
         "SDIFFSTORE",
         -3,
         WRITE_IN_TURN,
@@ -383,7 +386,7 @@ fn store(arguments: &Arguments<'_>, session: &Session, node: &Arc<Node>, algebra
         return refused.into();
     }
     let named: Vec<&[u8]> = arguments.skip(2).collect();
-    let (to, asker) = (arguments.get(1).to_vec(), Asker::of(session));
+    let (to, asker) = (arguments.get(1).to_vec(), RequestOptions::of(session));
     let keeper = Arc::clone(node);
     let event = match algebra {
         Algebra::Intersection => "sinterstore",

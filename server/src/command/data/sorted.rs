@@ -17,14 +17,14 @@ use crate::command::data::sets::{Draws, by_chance, drawn};
 use crate::command::data::sorted::range::{Range, Ranged};
 use crate::command::data::strings::increment;
 use crate::command::limits::{check_cells, check_member, names};
-use crate::command::requests::{call, looks, read_kind, write};
+use crate::command::requests::{call, read_kind, read_on_coordinator, write};
 use crate::command::spec::access::KeyAccess;
 use crate::command::spec::events;
 use crate::command::spec::events::Events;
 use crate::command::spec::flags::Flags;
 use crate::command::spec::{
-    ALL_BUT_LAST, COUNTED, COUNTED_LATER, Command, IN_TURN, KeyPlaces, ONE_KEY, READ, READ_FAST, REMOVE, REMOVE_FAST,
-    REMOVE_IN_TURN, TWO_KEYS, WRITE_FAST, WRITE_IN_TURN, here, there,
+    ALL_BUT_LAST, COUNTED, COUNTED_LATER, Command, IN_TURN, KeySpec, ONE_KEY, READ, READ_FAST, REMOVE, REMOVE_FAST,
+    REMOVE_IN_TURN, TWO_KEYS, WRITE_FAST, WRITE_IN_TURN, on_connection, on_coordinator,
 };
 use crate::keyspace::dump::{score_of, score_text};
 use crate::node::Node;
@@ -38,11 +38,11 @@ use crate::resp::Reply;
 pub(crate) use algebra::{members, put};
 
 const GROUP: &str = "sorted-set";
-const STORED: KeyPlaces = KeyPlaces::Counted { number: 2, first: true };
+const STORED: KeySpec = KeySpec::Counted { number: 2, first: true };
 const BLOCKING: &[&str] = &["write", "noscript", "blocking", IN_TURN];
 
 pub(crate) static COMMANDS: &[Command] = &[
-    here(
+    on_connection(
         "ZADD",
         -4,
         WRITE_FAST,
@@ -51,39 +51,72 @@ pub(crate) static COMMANDS: &[Command] = &[
         "Gives members scores; of those given at once the later counts.",
         zadd,
     )
-    .and_there(zadd_there)
+    .and_on_coordinator(zadd_on_coordinator)
     .with(Flags::IDEMPOTENT)
     .with(Flags::BLIND_WRITE)
     .notifies(Events::Custom(events::zadd)),
-    there("ZINCRBY", 4, WRITE_FAST, ONE_KEY, GROUP, "Adds to a score; concurrent increments add up.", zincrby)
+    on_coordinator("ZINCRBY", 4, WRITE_FAST, ONE_KEY, GROUP, "Adds to a score; concurrent increments add up.", zincrby)
         .with(Flags::BLIND_WRITE)
         .access(KeyAccess::All(Access::BOTH))
         .notifies(Events::Always("zincr")),
-    here("ZREM", -3, REMOVE_FAST, ONE_KEY, GROUP, "Removes what is seen of members.", zrem)
+    on_connection("ZREM", -3, REMOVE_FAST, ONE_KEY, GROUP, "Removes what is seen of members.", zrem)
         .with(Flags::IDEMPOTENT)
         .notifies(Events::IfPositive("zrem")),
-    here("ZSCORE", 3, READ_FAST, ONE_KEY, GROUP, "The score of a member.", zscore),
-    here("ZMSCORE", -3, READ_FAST, ONE_KEY, GROUP, "The scores of members.", zmscore),
-    here("ZCARD", 2, READ_FAST, ONE_KEY, GROUP, "How many members.", zcard).access(KeyAccess::All(Access::NONE)),
-    looks("ZCOUNT", 4, READ_FAST, ONE_KEY, GROUP, "How many have a score in a range.", zcount),
-    looks("ZLEXCOUNT", 4, READ_FAST, ONE_KEY, GROUP, "How many have a name in a range.", zlexcount),
-    looks("ZRANK", -3, READ_FAST, ONE_KEY, GROUP, "The place of a member, the lowest score first.", zrank),
-    looks("ZREVRANK", -3, READ_FAST, ONE_KEY, GROUP, "The place of a member, the highest score first.", zrevrank),
-    looks("ZRANGE", -4, READ, ONE_KEY, GROUP, "Members by rank, score or name.", zrange),
-    looks("ZREVRANGE", -4, READ, ONE_KEY, GROUP, "Members by rank, the highest score first.", zrevrange),
-    looks("ZRANGEBYSCORE", -4, READ, ONE_KEY, GROUP, "Members by score.", zrangebyscore),
-    looks("ZREVRANGEBYSCORE", -4, READ, ONE_KEY, GROUP, "Members by score, the highest first.", zrevrangebyscore),
-    looks("ZRANGEBYLEX", -4, READ, ONE_KEY, GROUP, "Members by name.", zrangebylex),
-    looks("ZREVRANGEBYLEX", -4, READ, ONE_KEY, GROUP, "Members by name, the last first.", zrevrangebylex),
-    here("ZRANGESTORE", -5, WRITE_IN_TURN, TWO_KEYS, GROUP, "Keeps a range; reads, then writes.", algebra::zrangestore)
-        .access(KeyAccess::FirstAndRest(Access::WRITE, Access::READ)),
-    there("ZREMRANGEBYRANK", 4, REMOVE, ONE_KEY, GROUP, "Removes members by rank.", zremrangebyrank)
+    on_connection("ZSCORE", 3, READ_FAST, ONE_KEY, GROUP, "The score of a member.", zscore),
+    on_connection("ZMSCORE", -3, READ_FAST, ONE_KEY, GROUP, "The scores of members.", zmscore),
+    on_connection("ZCARD", 2, READ_FAST, ONE_KEY, GROUP, "How many members.", zcard)
+        .access(KeyAccess::All(Access::NONE)),
+    read_on_coordinator("ZCOUNT", 4, READ_FAST, ONE_KEY, GROUP, "How many have a score in a range.", zcount),
+    read_on_coordinator("ZLEXCOUNT", 4, READ_FAST, ONE_KEY, GROUP, "How many have a name in a range.", zlexcount),
+    read_on_coordinator(
+        "ZRANK",
+        -3,
+        READ_FAST,
+        ONE_KEY,
+        GROUP,
+        "The place of a member, the lowest score first.",
+        zrank,
+    ),
+    read_on_coordinator(
+        "ZREVRANK",
+        -3,
+        READ_FAST,
+        ONE_KEY,
+        GROUP,
+        "The place of a member, the highest score first.",
+        zrevrank,
+    ),
+    read_on_coordinator("ZRANGE", -4, READ, ONE_KEY, GROUP, "Members by rank, score or name.", zrange),
+    read_on_coordinator("ZREVRANGE", -4, READ, ONE_KEY, GROUP, "Members by rank, the highest score first.", zrevrange),
+    read_on_coordinator("ZRANGEBYSCORE", -4, READ, ONE_KEY, GROUP, "Members by score.", zrangebyscore),
+    read_on_coordinator(
+        "ZREVRANGEBYSCORE",
+        -4,
+        READ,
+        ONE_KEY,
+        GROUP,
+        "Members by score, the highest first.",
+        zrevrangebyscore,
+    ),
+    read_on_coordinator("ZRANGEBYLEX", -4, READ, ONE_KEY, GROUP, "Members by name.", zrangebylex),
+    read_on_coordinator("ZREVRANGEBYLEX", -4, READ, ONE_KEY, GROUP, "Members by name, the last first.", zrevrangebylex),
+    on_connection(
+        "ZRANGESTORE",
+        -5,
+        WRITE_IN_TURN,
+        TWO_KEYS,
+        GROUP,
+        "Keeps a range; reads, then writes.",
+        algebra::zrangestore,
+    )
+    .access(KeyAccess::FirstAndRest(Access::WRITE, Access::READ)),
+    on_coordinator("ZREMRANGEBYRANK", 4, REMOVE, ONE_KEY, GROUP, "Removes members by rank.", zremrangebyrank)
         .notifies(Events::IfPositive("zremrangebyrank")),
-    there("ZREMRANGEBYSCORE", 4, REMOVE, ONE_KEY, GROUP, "Removes members by score.", zremrangebyscore)
+    on_coordinator("ZREMRANGEBYSCORE", 4, REMOVE, ONE_KEY, GROUP, "Removes members by score.", zremrangebyscore)
         .notifies(Events::IfPositive("zremrangebyscore")),
-    there("ZREMRANGEBYLEX", 4, REMOVE, ONE_KEY, GROUP, "Removes members by name.", zremrangebylex)
+    on_coordinator("ZREMRANGEBYLEX", 4, REMOVE, ONE_KEY, GROUP, "Removes members by name.", zremrangebylex)
         .notifies(Events::IfPositive("zremrangebylex")),
-    there(
+    on_coordinator(
         "ZPOPMIN",
         -2,
         REMOVE_FAST,
@@ -94,7 +127,7 @@ pub(crate) static COMMANDS: &[Command] = &[
     )
     .access(KeyAccess::All(Access::BOTH))
     .notifies(Events::IfWritten("zpopmin")),
-    there(
+    on_coordinator(
         "ZPOPMAX",
         -2,
         REMOVE_FAST,
@@ -105,11 +138,11 @@ pub(crate) static COMMANDS: &[Command] = &[
     )
     .access(KeyAccess::All(Access::BOTH))
     .notifies(Events::IfWritten("zpopmax")),
-    here("ZMPOP", -4, REMOVE_IN_TURN, COUNTED, GROUP, "Takes from the first set that has something.", zmpop)
-        .and_there(zmpop_there)
+    on_connection("ZMPOP", -4, REMOVE_IN_TURN, COUNTED, GROUP, "Takes from the first set that has something.", zmpop)
+        .and_on_coordinator(zmpop_on_coordinator)
         .access(KeyAccess::All(Access::BOTH))
         .notifies(Events::Custom(events::zmpop)),
-    here(
+    on_connection(
         "BZPOPMIN",
         -3,
         BLOCKING,
@@ -120,7 +153,7 @@ pub(crate) static COMMANDS: &[Command] = &[
     )
     .access(KeyAccess::All(Access::BOTH))
     .categories(&["write", "sortedset", "blocking", "fast"]),
-    here(
+    on_connection(
         "BZPOPMAX",
         -3,
         BLOCKING,
@@ -131,15 +164,23 @@ pub(crate) static COMMANDS: &[Command] = &[
     )
     .access(KeyAccess::All(Access::BOTH))
     .categories(&["write", "sortedset", "blocking", "fast"]),
-    here("BZMPOP", -5, BLOCKING, COUNTED_LATER, GROUP, "ZMPOP; waits for a member.", bzmpop)
+    on_connection("BZMPOP", -5, BLOCKING, COUNTED_LATER, GROUP, "ZMPOP; waits for a member.", bzmpop)
         .access(KeyAccess::All(Access::BOTH)),
-    looks("ZRANDMEMBER", -2, READ, ONE_KEY, GROUP, "Members by chance.", zrandmember),
-    here("ZSCAN", -3, READ, ONE_KEY, GROUP, "Members and scores, page by page.", zscan),
-    here("ZUNION", -3, READ, COUNTED, GROUP, "What is in any set, with scores put together.", algebra::zunion),
-    here("ZINTER", -3, READ, COUNTED, GROUP, "What is in all sets, with scores put together.", algebra::zinter),
-    here("ZDIFF", -3, READ, COUNTED, GROUP, "What is in the first set and in no other.", algebra::zdiff),
-    here("ZINTERCARD", -3, READ, COUNTED, GROUP, "How many are in all sets.", algebra::zintercard),
-    here(
+    read_on_coordinator("ZRANDMEMBER", -2, READ, ONE_KEY, GROUP, "Members by chance.", zrandmember),
+    on_connection("ZSCAN", -3, READ, ONE_KEY, GROUP, "Members and scores, page by page.", zscan),
+    on_connection("ZUNION", -3, READ, COUNTED, GROUP, "What is in any set, with scores put together.", algebra::zunion),
+    on_connection(
+        "ZINTER",
+        -3,
+        READ,
+        COUNTED,
+        GROUP,
+        "What is in all sets, with scores put together.",
+        algebra::zinter,
+    ),
+    on_connection("ZDIFF", -3, READ, COUNTED, GROUP, "What is in the first set and in no other.", algebra::zdiff),
+    on_connection("ZINTERCARD", -3, READ, COUNTED, GROUP, "How many are in all sets.", algebra::zintercard),
+    on_connection(
         "ZUNIONSTORE",
         -4,
         WRITE_IN_TURN,
@@ -149,7 +190,7 @@ pub(crate) static COMMANDS: &[Command] = &[
         algebra::zunionstore,
     )
     .access(KeyAccess::FirstAndRest(Access::WRITE, Access::READ)),
-    here(
+    on_connection(
         "ZINTERSTORE",
         -4,
         WRITE_IN_TURN,
@@ -159,7 +200,7 @@ pub(crate) static COMMANDS: &[Command] = &[
         algebra::zinterstore,
     )
     .access(KeyAccess::FirstAndRest(Access::WRITE, Access::READ)),
-    here(
+    on_connection(
         "ZDIFFSTORE",
         -4,
         WRITE_IN_TURN,
@@ -271,7 +312,7 @@ pub(crate) fn zadd(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<
     }
 }
 
-pub(crate) fn zadd_there(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) -> Done {
+pub(crate) fn zadd_on_coordinator(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) -> Done {
     let (key, adding) = (arguments.get(1), Adding::parse(arguments)?);
     let pairs = adding.pairs(arguments, node)?;
     of_kind(keys, key, CellKind::Score, &Read::Summary)?;
@@ -546,7 +587,7 @@ fn zmpop_options<'a>(arguments: &Arguments<'a>) -> Result<(Vec<&'a [u8]>, bool, 
     Ok((named, highest, count))
 }
 
-fn zmpop_there(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, _: &Arc<Node>) -> Done {
+fn zmpop_on_coordinator(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, _: &Arc<Node>) -> Done {
     let (named, highest, count) = zmpop_options(arguments)?;
     for key in named {
         let taken = pop(keys, key, highest, count)?;

@@ -9,11 +9,11 @@ use replica::{Answer, ByteString, CellId, CellKind, Found, Operation, Read, Requ
 use crate::acl::Access;
 use crate::command::authorize::may_read_all;
 use crate::command::limits::check_name;
-use crate::command::requests::{Asker, call_at, request_with};
+use crate::command::requests::{RequestOptions, call_at, request_with};
 use crate::command::spec::access;
 use crate::command::spec::access::KeyAccess;
 use crate::command::spec::flags::Flags;
-use crate::command::spec::{Command, ONE_KEY, READ_IN_TURN, WRITE_IN_TURN, here};
+use crate::command::spec::{Command, ONE_KEY, READ_IN_TURN, WRITE_IN_TURN, on_connection};
 use crate::keyspace::dump::{Contents, Dump};
 use crate::node::Node;
 use crate::node::budget::Budget;
@@ -26,12 +26,20 @@ use crate::request::values::winner;
 use crate::resp::Reply;
 
 pub(crate) static COMMANDS: &[Command] = &[
-    here("SORT", -2, WRITE_IN_TURN, ONE_KEY, "generic", "Elements in an order; reads, then perhaps writes.", sort)
-        .with(Flags::MOVABLE_KEYS)
-        .access(KeyAccess::All(Access::READ))
-        .stores(access::stored_by_sort)
-        .categories(&["write", "set", "sortedset", "list", "dangerous", "slow"]),
-    here("SORT_RO", -2, READ_IN_TURN, ONE_KEY, "generic", "Elements in an order.", sort_ro)
+    on_connection(
+        "SORT",
+        -2,
+        WRITE_IN_TURN,
+        ONE_KEY,
+        "generic",
+        "Elements in an order; reads, then perhaps writes.",
+        sort,
+    )
+    .with(Flags::MOVABLE_KEYS)
+    .access(KeyAccess::All(Access::READ))
+    .stores(access::stored_by_sort)
+    .categories(&["write", "set", "sortedset", "list", "dangerous", "slow"]),
+    on_connection("SORT_RO", -2, READ_IN_TURN, ONE_KEY, "generic", "Elements in an order.", sort_ro)
         .with(Flags::MOVABLE_KEYS)
         .access(KeyAccess::All(Access::READ))
         .categories(&["read", "set", "sortedset", "list", "dangerous", "slow"]),
@@ -68,7 +76,7 @@ impl Pattern {
     }
 
     /// What to read for an element.
-    fn request(&self, element: &[u8], asker: &Asker, node: &Node) -> Option<Request> {
+    fn request(&self, element: &[u8], asker: &RequestOptions, node: &Node) -> Option<Request> {
         let Pattern::Key { name, field } = self else { return None };
         let star = name.iter().position(|byte| *byte == b'*')?;
         let key = [&name[..star], element, &name[star + 1..]].concat();
@@ -110,11 +118,11 @@ struct Sorting {
     descending: bool,
     by_name: bool,
     store: Option<Vec<u8>>,
-    asker: Asker,
+    asker: RequestOptions,
 }
 
 impl Sorting {
-    fn parse(arguments: &Arguments<'_>, asker: Asker, may_store: bool) -> Result<Self, Refused> {
+    fn parse(arguments: &Arguments<'_>, asker: RequestOptions, may_store: bool) -> Result<Self, Refused> {
         let mut sorting = Self {
             by: Pattern::Element,
             gets: Vec::new(),
@@ -220,7 +228,7 @@ fn sort_ro(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -
 }
 
 fn run(arguments: &Arguments<'_>, session: &Session, node: &Arc<Node>, may_store: bool) -> Step {
-    let sorting = match Sorting::parse(arguments, Asker::of(session), may_store) {
+    let sorting = match Sorting::parse(arguments, RequestOptions::of(session), may_store) {
         Ok(sorting) => sorting,
         Err(refused) => return refused.at_once(node),
     };

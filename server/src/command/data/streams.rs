@@ -24,7 +24,8 @@ use crate::command::spec::events;
 use crate::command::spec::events::Events;
 use crate::command::spec::flags::Flags;
 use crate::command::spec::{
-    Command, IN_TURN, KeyPlaces, ONE_KEY, READ_FAST, READ_IN_TURN, REMOVE, REMOVE_FAST, WRITE_FAST, here, there,
+    Command, IN_TURN, KeySpec, ONE_KEY, READ_FAST, READ_IN_TURN, REMOVE, REMOVE_FAST, WRITE_FAST, on_connection,
+    on_coordinator,
 };
 use crate::keyspace::quorums::Quorums;
 use crate::keyspace::stream::{EntryId, unpack};
@@ -42,7 +43,7 @@ const GROUP: &str = "stream";
 const PAGE_ENTRIES: u32 = 1_000;
 
 pub(crate) static COMMANDS: &[Command] = &[
-    there(
+    on_coordinator(
         "XADD",
         -5,
         WRITE_FAST,
@@ -53,22 +54,23 @@ pub(crate) static COMMANDS: &[Command] = &[
     )
     .with(Flags::BLIND_WRITE)
     .notifies(Events::Custom(events::xadd)),
-    there("XTRIM", -4, REMOVE, ONE_KEY, GROUP, "Removes the oldest entries.", xtrim)
+    on_coordinator("XTRIM", -4, REMOVE, ONE_KEY, GROUP, "Removes the oldest entries.", xtrim)
         .notifies(Events::IfPositive("xtrim")),
-    there("XDEL", -3, REMOVE_FAST, ONE_KEY, GROUP, "Removes entries.", xdel).notifies(Events::IfPositive("xdel")),
-    here("XLEN", 2, READ_FAST, ONE_KEY, GROUP, "How many entries.", xlen).access(KeyAccess::All(Access::NONE)),
-    here("XRANGE", -4, READ_IN_TURN, ONE_KEY, GROUP, "Entries from one id to another.", xrange),
-    here("XREVRANGE", -4, READ_IN_TURN, ONE_KEY, GROUP, "Entries from one id down to another.", xrevrange),
-    here(
+    on_coordinator("XDEL", -3, REMOVE_FAST, ONE_KEY, GROUP, "Removes entries.", xdel)
+        .notifies(Events::IfPositive("xdel")),
+    on_connection("XLEN", 2, READ_FAST, ONE_KEY, GROUP, "How many entries.", xlen).access(KeyAccess::All(Access::NONE)),
+    on_connection("XRANGE", -4, READ_IN_TURN, ONE_KEY, GROUP, "Entries from one id to another.", xrange),
+    on_connection("XREVRANGE", -4, READ_IN_TURN, ONE_KEY, GROUP, "Entries from one id down to another.", xrevrange),
+    on_connection(
         "XREAD",
         -4,
         &["readonly", "blocking", "movablekeys", IN_TURN],
-        KeyPlaces::Streams,
+        KeySpec::Streams,
         GROUP,
         "Entries behind an id, of several streams; may wait for some.",
         xread,
     ),
-    here(
+    on_connection(
         "DOT.XREAD",
         3,
         &["readonly", "noscript", IN_TURN],

@@ -17,7 +17,7 @@ use crate::command::spec::events;
 use crate::command::spec::events::Events;
 use crate::command::spec::flags::Flags;
 use crate::command::spec::{
-    ALL_KEYS, Command, ONE_KEY, PAIRS, READ, READ_FAST, REMOVE_FAST, WRITE, WRITE_FAST, here, there,
+    ALL_KEYS, Command, ONE_KEY, PAIRS, READ, READ_FAST, REMOVE_FAST, WRITE, WRITE_FAST, on_connection, on_coordinator,
 };
 use crate::node::Node;
 use crate::request::arguments::{Arguments, parse_float};
@@ -30,74 +30,115 @@ use crate::resp::{Reply, parse_integer};
 const GROUP: &str = "string";
 
 pub(crate) static COMMANDS: &[Command] = &[
-    here("GET", 2, READ_FAST, ONE_KEY, GROUP, "The value; of several siblings, the same one from every node.", get),
-    here("SET", -3, WRITE, ONE_KEY, GROUP, "Replaces what the coordinator sees of the key.", set)
-        .and_there(set_there)
+    on_connection(
+        "GET",
+        2,
+        READ_FAST,
+        ONE_KEY,
+        GROUP,
+        "The value; of several siblings, the same one from every node.",
+        get,
+    ),
+    on_connection("SET", -3, WRITE, ONE_KEY, GROUP, "Replaces what the coordinator sees of the key.", set)
+        .and_on_coordinator(set_on_coordinator)
         .with(Flags::IDEMPOTENT)
         .with(Flags::BLIND_WRITE)
         .access(KeyAccess::ByArguments(access::of_set))
         .notifies(Events::Custom(events::set)),
-    there("SETNX", 3, WRITE_FAST, ONE_KEY, GROUP, "Sets what the coordinator sees no value of.", setnx)
+    on_coordinator("SETNX", 3, WRITE_FAST, ONE_KEY, GROUP, "Sets what the coordinator sees no value of.", setnx)
         .notifies(Events::IfWritten("set")),
-    there("SETEX", 4, WRITE, ONE_KEY, GROUP, "Sets, with seconds to live.", setex)
+    on_coordinator("SETEX", 4, WRITE, ONE_KEY, GROUP, "Sets, with seconds to live.", setex)
         .with(Flags::IDEMPOTENT)
         .with(Flags::BLIND_WRITE)
         .notifies(Events::Custom(events::setex)),
-    there("PSETEX", 4, WRITE, ONE_KEY, GROUP, "Sets, with milliseconds to live.", psetex)
+    on_coordinator("PSETEX", 4, WRITE, ONE_KEY, GROUP, "Sets, with milliseconds to live.", psetex)
         .with(Flags::IDEMPOTENT)
         .with(Flags::BLIND_WRITE)
         .notifies(Events::Custom(events::setex)),
-    there("GETSET", 3, WRITE_FAST, ONE_KEY, GROUP, "Sets, and tells what it replaced.", getset)
+    on_coordinator("GETSET", 3, WRITE_FAST, ONE_KEY, GROUP, "Sets, and tells what it replaced.", getset)
         .with(Flags::READS_STRING)
         .with(Flags::NOTIFIES_MISS)
         .access(KeyAccess::All(Access::BOTH))
         .notifies(Events::IfWritten("set")),
-    there("GETDEL", 2, REMOVE_FAST, ONE_KEY, GROUP, "Tells the value and removes it.", getdel)
+    on_coordinator("GETDEL", 2, REMOVE_FAST, ONE_KEY, GROUP, "Tells the value and removes it.", getdel)
         .with(Flags::READS_STRING)
         .with(Flags::NOTIFIES_MISS)
         .access(KeyAccess::All(Access::BOTH)),
-    there("GETEX", -2, WRITE_FAST, ONE_KEY, GROUP, "Tells the value and changes how long it lives.", getex)
+    on_coordinator("GETEX", -2, WRITE_FAST, ONE_KEY, GROUP, "Tells the value and changes how long it lives.", getex)
         .with(Flags::READS_STRING)
         .with(Flags::NOTIFIES_MISS)
         .access(KeyAccess::All(Access::BOTH))
         .notifies(Events::Custom(events::getex)),
-    here("MGET", -2, READ_FAST, ALL_KEYS, GROUP, "The values of several keys; not one moment's across slots.", mget),
-    here("MSET", -3, WRITE, PAIRS, GROUP, "Sets several keys; not at one moment across slots.", mset)
+    on_connection(
+        "MGET",
+        -2,
+        READ_FAST,
+        ALL_KEYS,
+        GROUP,
+        "The values of several keys; not one moment's across slots.",
+        mget,
+    ),
+    on_connection("MSET", -3, WRITE, PAIRS, GROUP, "Sets several keys; not at one moment across slots.", mset)
         .with(Flags::IDEMPOTENT)
         .with(Flags::BLIND_WRITE)
         .notifies(Events::Custom(events::mset)),
-    there("MSETNX", -3, WRITE, PAIRS, GROUP, "Sets several keys of one slot if there is none of them.", msetnx)
-        .notifies(Events::Custom(events::mset)),
-    here("STRLEN", 2, READ_FAST, ONE_KEY, GROUP, "How long the value is.", strlen).access(KeyAccess::All(Access::NONE)),
-    there("APPEND", 3, WRITE_FAST, ONE_KEY, GROUP, "Appends to what the coordinator sees.", append)
+    on_coordinator(
+        "MSETNX",
+        -3,
+        WRITE,
+        PAIRS,
+        GROUP,
+        "Sets several keys of one slot if there is none of them.",
+        msetnx,
+    )
+    .notifies(Events::Custom(events::mset)),
+    on_connection("STRLEN", 2, READ_FAST, ONE_KEY, GROUP, "How long the value is.", strlen)
+        .access(KeyAccess::All(Access::NONE)),
+    on_coordinator("APPEND", 3, WRITE_FAST, ONE_KEY, GROUP, "Appends to what the coordinator sees.", append)
         .with(Flags::READS_STRING)
         .notifies(Events::Always("append")),
-    here("GETRANGE", 4, READ, ONE_KEY, GROUP, "A part of the value.", getrange),
-    here("SUBSTR", 4, READ, ONE_KEY, GROUP, "A part of the value.", getrange),
-    there("SETRANGE", 4, WRITE, ONE_KEY, GROUP, "Overwrites a part of what the coordinator sees.", setrange)
+    on_connection("GETRANGE", 4, READ, ONE_KEY, GROUP, "A part of the value.", getrange),
+    on_connection("SUBSTR", 4, READ, ONE_KEY, GROUP, "A part of the value.", getrange),
+    on_coordinator("SETRANGE", 4, WRITE, ONE_KEY, GROUP, "Overwrites a part of what the coordinator sees.", setrange)
         .with(Flags::READS_STRING)
         .notifies(Events::IfWritten("setrange")),
-    here("INCR", 2, WRITE_FAST, ONE_KEY, GROUP, "Adds 1; concurrent increments add up.", incr)
+    on_connection("INCR", 2, WRITE_FAST, ONE_KEY, GROUP, "Adds 1; concurrent increments add up.", incr)
         .with(Flags::BLIND_WRITE)
         .access(KeyAccess::All(Access::BOTH))
         .notifies(Events::Always("incrby")),
-    here("DECR", 2, WRITE_FAST, ONE_KEY, GROUP, "Subtracts 1; concurrent increments add up.", decr)
+    on_connection("DECR", 2, WRITE_FAST, ONE_KEY, GROUP, "Subtracts 1; concurrent increments add up.", decr)
         .with(Flags::BLIND_WRITE)
         .access(KeyAccess::All(Access::BOTH))
         .notifies(Events::Always("incrby")),
-    here("INCRBY", 3, WRITE_FAST, ONE_KEY, GROUP, "Adds a number; concurrent increments add up.", incrby)
+    on_connection("INCRBY", 3, WRITE_FAST, ONE_KEY, GROUP, "Adds a number; concurrent increments add up.", incrby)
         .with(Flags::BLIND_WRITE)
         .access(KeyAccess::All(Access::BOTH))
         .notifies(Events::Always("incrby")),
-    here("DECRBY", 3, WRITE_FAST, ONE_KEY, GROUP, "Subtracts a number; concurrent increments add up.", decrby)
+    on_connection("DECRBY", 3, WRITE_FAST, ONE_KEY, GROUP, "Subtracts a number; concurrent increments add up.", decrby)
         .with(Flags::BLIND_WRITE)
         .access(KeyAccess::All(Access::BOTH))
         .notifies(Events::Always("incrby")),
-    there("INCRBYFLOAT", 3, WRITE_FAST, ONE_KEY, GROUP, "Adds a number; concurrent increments add up.", incrbyfloat)
-        .with(Flags::BLIND_WRITE)
-        .access(KeyAccess::All(Access::BOTH))
-        .notifies(Events::Always("incrbyfloat")),
-    here("LCS", -3, READ, crate::command::spec::TWO_KEYS, GROUP, "The longest common subsequence of two values.", lcs),
+    on_coordinator(
+        "INCRBYFLOAT",
+        3,
+        WRITE_FAST,
+        ONE_KEY,
+        GROUP,
+        "Adds a number; concurrent increments add up.",
+        incrbyfloat,
+    )
+    .with(Flags::BLIND_WRITE)
+    .access(KeyAccess::All(Access::BOTH))
+    .notifies(Events::Always("incrbyfloat")),
+    on_connection(
+        "LCS",
+        -3,
+        READ,
+        crate::command::spec::TWO_KEYS,
+        GROUP,
+        "The longest common subsequence of two values.",
+        lcs,
+    ),
 ];
 
 fn get(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
@@ -162,7 +203,7 @@ impl SetOptions {
 }
 
 /// SET with options, where its key is.
-pub(crate) fn set_there(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, _: &Arc<Node>) -> Done {
+pub(crate) fn set_on_coordinator(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, _: &Arc<Node>) -> Done {
     let (key, value) = (arguments.get(1), arguments.get(2));
     let options = SetOptions::parse(arguments)?;
     let deadline_ms = match options.expires {

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use replica::{Answer, NodeId, Operation};
 
 use crate::command::requests::everywhere;
-use crate::command::spec::{Command, NO_KEYS, here};
+use crate::command::spec::{Command, NO_KEYS, on_connection};
 use crate::node::Node;
 use crate::request::arguments::Arguments;
 use crate::request::session::Session;
@@ -14,7 +14,7 @@ use crate::request::step::Step;
 use crate::resp::Reply;
 
 pub(crate) static COMMANDS: &[Command] = &[
-    here(
+    on_connection(
         "DOT.ENTROPY",
         1,
         &["readonly", "admin"],
@@ -23,7 +23,7 @@ pub(crate) static COMMANDS: &[Command] = &[
         "What this node and each other lack of one another, in events.",
         entropy,
     ),
-    here(
+    on_connection(
         "DOT.SCRUB",
         1,
         &["admin"],

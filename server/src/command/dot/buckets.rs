@@ -5,7 +5,7 @@ use std::sync::Arc;
 use replica::{QuorumKind, Undecided};
 
 use crate::command::spec::subcommands;
-use crate::command::spec::{Command, NO_KEYS, here};
+use crate::command::spec::{Command, NO_KEYS, on_connection};
 use crate::keyspace::buckets::{Bucket, MAX_BUCKETS, encode, name_of};
 use crate::keyspace::quorums::Quorums;
 use crate::node::Node;
@@ -15,7 +15,7 @@ use crate::request::session::Session;
 use crate::request::step::Step;
 use crate::resp::Reply;
 
-pub(crate) static COMMANDS: &[Command] = &[here(
+pub(crate) static COMMANDS: &[Command] = &[on_connection(
     "DOT.BUCKET",
     -2,
     &["admin"],

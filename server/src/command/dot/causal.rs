@@ -18,7 +18,7 @@ use crate::command::requests::{call, read, request};
 use crate::command::spec::access::KeyAccess;
 use crate::command::spec::events;
 use crate::command::spec::events::Events;
-use crate::command::spec::{Command, IN_TURN, NO_KEYS, ONE_KEY, WRITE, here, there};
+use crate::command::spec::{Command, IN_TURN, NO_KEYS, ONE_KEY, WRITE, on_connection, on_coordinator};
 use crate::keyspace::merge_report::{dot_name, type_name};
 use crate::node::Node;
 use crate::request::arguments::{Arguments, parse_float};
@@ -37,7 +37,7 @@ const VALUES_AT_ONCE: usize = 4_096;
 const RUNS_AT_ONCE: usize = 1 << 20;
 
 pub(crate) static COMMANDS: &[Command] = &[
-    here(
+    on_connection(
         "DOT.GET",
         -2,
         &["readonly"],
@@ -46,7 +46,7 @@ pub(crate) static COMMANDS: &[Command] = &[
         "key [FIELD f | MEMBER m]: the siblings, and the context to replace them with.",
         get,
     ),
-    here(
+    on_connection(
         "DOT.SET",
         -4,
         &["write", "denyoom"],
@@ -55,8 +55,8 @@ pub(crate) static COMMANDS: &[Command] = &[
         "key context value [ALSO n value ..] [FIELD f] [EX s | PX ms | EXAT s | PXAT ms | KEEPTTL] [IFCURRENT] [XX]: replaces exactly what the context has seen.",
         set,
     )
-    .and_there(set_there).notifies(Events::Custom(events::dot_set)),
-    here(
+    .and_on_coordinator(set_on_coordinator).notifies(Events::Custom(events::dot_set)),
+    on_connection(
         "DOT.DEL",
         -3,
         &["write"],
@@ -65,7 +65,7 @@ pub(crate) static COMMANDS: &[Command] = &[
         "key context [FIELD f | MEMBER m]: removes exactly what the context has seen.",
         del,
     ).notifies(Events::Custom(events::dot_del)),
-    there(
+    on_coordinator(
         "DOT.RESOLVE",
         -3,
         WRITE,
@@ -74,7 +74,7 @@ pub(crate) static COMMANDS: &[Command] = &[
         "key PICK n | LWW | MIN | MAX | BITOR | VALUE v [FIELD f], or key TYPE t: decides between the siblings, or the types, there are.",
         resolve,
     ).access(KeyAccess::All(Access::BOTH)).notifies(Events::Custom(events::dot_resolve)),
-    here(
+    on_connection(
         "DOT.POLL",
         -4,
         &["readonly", "noscript", "blocking", IN_TURN],
@@ -83,7 +83,7 @@ pub(crate) static COMMANDS: &[Command] = &[
         "key context ms [FIELD f | MEMBER m]: waits for something the context has not seen.",
         poll,
     ),
-    here(
+    on_connection(
         "DOT.CONFLICTS",
         -2,
         &["readonly", IN_TURN],
@@ -92,9 +92,9 @@ pub(crate) static COMMANDS: &[Command] = &[
         "cursor [MATCH p] [COUNT n]: keys with siblings or several types.",
         conflicts,
     ).categories(&["dot", "keyspace", "read", "dangerous", "slow"]),
-    here("DOT.TYPES", 2, &["readonly", "fast"], ONE_KEY, "dot", "key: every type that it was written as, the one that commands see first.", types).access(KeyAccess::All(Access::NONE)),
-    here("DOT.EXPLAIN", 2, &["readonly"], ONE_KEY, "dot", "key: its owners, and where each stands.", explain::run).access(KeyAccess::All(Access::NONE)),
-    here(
+    on_connection("DOT.TYPES", 2, &["readonly", "fast"], ONE_KEY, "dot", "key: every type that it was written as, the one that commands see first.", types).access(KeyAccess::All(Access::NONE)),
+    on_connection("DOT.EXPLAIN", 2, &["readonly"], ONE_KEY, "dot", "key: its owners, and where each stands.", explain::run).access(KeyAccess::All(Access::NONE)),
+    on_connection(
         "DOT.MODE",
         -1,
         &["fast", IN_TURN],
@@ -290,7 +290,7 @@ impl Setting {
     }
 }
 
-fn set_there(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) -> Done {
+fn set_on_coordinator(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) -> Done {
     let key = arguments.get(1);
     let Setting { cell, write, expires, if_present } = Setting::parse(arguments, node)?;
     let ends_ms = match expires {

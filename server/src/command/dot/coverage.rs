@@ -8,7 +8,7 @@ use tokio::time::timeout;
 
 use crate::command::map_reduce::{Job, What};
 use crate::command::spec::flags::Flags;
-use crate::command::spec::{Command, NO_KEYS, here};
+use crate::command::spec::{Command, NO_KEYS, on_connection};
 use crate::node::Node;
 use crate::request::arguments::Arguments;
 use crate::request::error::refusal;
@@ -19,9 +19,17 @@ use crate::resp::{Reply, parse_integer};
 const GROUP: &str = "generic";
 
 pub(crate) static COMMANDS: &[Command] = &[
-    here("DOT.COUNT", -1, &["readonly"], NO_KEYS, GROUP, "Counts keys, all or those like a pattern, by type.", count)
-        .categories(&["dot", "keyspace", "read", "dangerous", "slow"]),
-    here(
+    on_connection(
+        "DOT.COUNT",
+        -1,
+        &["readonly"],
+        NO_KEYS,
+        GROUP,
+        "Counts keys, all or those like a pattern, by type.",
+        count,
+    )
+    .categories(&["dot", "keyspace", "read", "dangerous", "slow"]),
+    on_connection(
         "DOT.MAPREDUCE",
         -3,
         &["readonly", "noscript"],
@@ -75,7 +83,7 @@ fn map_reduce(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>
 fn sweep(job: Job, session: &Session, node: &Arc<Node>, finish: impl FnOnce(&Sweep) -> Reply + 'static) -> Step {
     let (node, timeout_ms, coverage) = (Arc::clone(node), session.quorums.timeout_ms, session.coverage.clone());
     Step::Wait(Box::pin(async move {
-        let swept = node.carry_out(&job, |_| {});
+        let swept = node.execute(&job, |_| {});
         let swept = match timeout_ms {
             None => swept.await,
             Some(ms) => match timeout(Duration::from_millis(ms.into()), swept).await {

@@ -12,8 +12,8 @@ use replica::{ByteString, Capabilities, CellId, CellKind, Found, Keys, Operation
 
 use crate::command::data::keys::{Listed, Walk};
 use crate::command::limits::check_member;
-use crate::command::requests::{looks, request};
-use crate::command::spec::{Command, IN_TURN, NO_KEYS, ONE_KEY, READ, WRITE, here, there};
+use crate::command::requests::{read_on_coordinator, request};
+use crate::command::spec::{Command, IN_TURN, NO_KEYS, ONE_KEY, READ, WRITE, on_connection, on_coordinator};
 use crate::keyspace::stream::{self, EntryId, group};
 use crate::node::Node;
 use crate::request::arguments::{Arguments, parse_float};
@@ -39,7 +39,7 @@ const KINDS: [(CellKind, &str); 8] = [
 ];
 
 pub(crate) static COMMANDS: &[Command] = &[
-    here(
+    on_connection(
         "DOT.KEYS",
         -2,
         &["readonly", IN_TURN],
@@ -49,7 +49,7 @@ pub(crate) static COMMANDS: &[Command] = &[
         keys,
     )
     .categories(&["dot", "keyspace", "read", "dangerous", "slow"]),
-    looks(
+    read_on_coordinator(
         "DOT.EXPORT",
         -2,
         READ,
@@ -58,7 +58,7 @@ pub(crate) static COMMANDS: &[Command] = &[
         "key [type name]: a page of the key's cells with all their siblings, after the cell named.",
         export,
     ),
-    there(
+    on_coordinator(
         "DOT.IMPORT",
         -4,
         WRITE,

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use crate::command::dot::layout::unknown_node;
 use crate::command::spec::subcommands;
-use crate::command::spec::{Command, NO_KEYS, here};
+use crate::command::spec::{Command, NO_KEYS, on_connection};
 use crate::node::{Node, faults};
 use crate::peer::fault::Faults;
 use crate::request::arguments::Arguments;
@@ -12,7 +12,7 @@ use crate::request::session::Session;
 use crate::request::step::Step;
 use crate::resp::{Reply, parse_integer};
 
-pub(crate) static COMMANDS: &[Command] = &[here(
+pub(crate) static COMMANDS: &[Command] = &[on_connection(
     "DOT.FAULT",
     -2,
     &["admin"],

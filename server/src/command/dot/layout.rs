@@ -10,7 +10,7 @@ use replica::{
 
 use crate::command::requests::request;
 use crate::command::spec::subcommands;
-use crate::command::spec::{Command, IN_TURN, NO_KEYS, here};
+use crate::command::spec::{Command, IN_TURN, NO_KEYS, on_connection};
 use crate::config::check_label;
 use crate::keyspace::merge_report::dot_name;
 use crate::node::Node;
@@ -19,7 +19,7 @@ use crate::request::session::Session;
 use crate::request::step::Step;
 use crate::resp::{Reply, parse_integer};
 
-pub(crate) static COMMANDS: &[Command] = &[here(
+pub(crate) static COMMANDS: &[Command] = &[on_connection(
     "DOT.LAYOUT",
     -2,
     &["admin", IN_TURN],

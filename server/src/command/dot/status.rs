@@ -8,14 +8,14 @@ use replica::{Answer, NodeId, Operation, PARTITIONS, PartitionId, View};
 
 use crate::command::dot::anti_entropy::{BEHIND_EVENTS, Lack, lacks};
 use crate::command::requests::{everywhere, everywhere_nearby};
-use crate::command::spec::{Command, IN_TURN, NO_KEYS, here};
+use crate::command::spec::{Command, IN_TURN, NO_KEYS, on_connection};
 use crate::node::Node;
 use crate::request::arguments::Arguments;
 use crate::request::session::Session;
 use crate::request::step::Step;
 use crate::resp::Reply;
 
-pub(crate) static COMMANDS: &[Command] = &[here(
+pub(crate) static COMMANDS: &[Command] = &[on_connection(
     "DOT.STATUS",
     1,
     &["readonly", "admin", IN_TURN],
@@ -110,6 +110,7 @@ fn describe(node: &Node, counts: &[Option<u64>], lacks: &BTreeMap<NodeId, Lack>)
         ("members", members(&view, counts, lacks)),
         ("disk", disk(node)),
         ("scrub", scrub(node)),
+        ("tasks", tasks(node)),
     ])
 }
 
@@ -153,6 +154,20 @@ fn scrub(node: &Node) -> Reply {
         ("partitions-read", number(read.unwrap_or(PARTITIONS.into()))),
         ("partitions", number(PARTITIONS.into())),
     ])
+}
+
+/// The background tasks.
+fn tasks(node: &Node) -> Reply {
+    let described = node.tasks.all().into_iter().map(|(name, task)| {
+        named([
+            ("task", text(name)),
+            ("state", text(if task.is_running { "running" } else { "waiting" })),
+            ("rounds", number(task.rounds)),
+            ("idle-ms", task.finished.map_or(Reply::Null, |at| number(at.elapsed().as_millis() as u64))),
+            ("error", task.error.map_or(Reply::Null, text)),
+        ])
+    });
+    Reply::Array(described.collect())
 }
 
 fn layout(view: &View) -> Reply {

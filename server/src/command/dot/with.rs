@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
-use replica::{Answer, Medium, Operation, Part, Read, Receipt, View};
+use replica::{AckLevel, Answer, Operation, Part, Read, Receipt, View};
 
 use crate::command::spec::registry::reentry;
-use crate::command::spec::{Command, IN_TURN, KeyPlaces, NO_KEYS, here};
+use crate::command::spec::{Command, IN_TURN, KeySpec, NO_KEYS, on_connection};
 use crate::node::Node;
 use crate::request::arguments::Arguments;
 use crate::request::options::{With, with_options};
@@ -14,16 +14,16 @@ use crate::request::step::Step;
 use crate::resp::Reply;
 
 pub(crate) static COMMANDS: &[Command] = &[
-    here(
+    on_connection(
         "DOT.WITH",
         -2,
         &["movablekeys", "noscript"],
-        KeyPlaces::Inner,
+        KeySpec::Inner,
         "dot",
         "[R n] [W n] [PR n] [PW n] [DW n] [STRICT|SLOPPY] [MONOTONIC] [TIMEOUT ms] [RECEIPT] command ..: with so many nodes; without a command, for this connection.",
         with,
     ),
-    here(
+    on_connection(
         "DOT.SESSION",
         -1,
         &["fast", IN_TURN],
@@ -137,7 +137,7 @@ fn describe_receipt(receipt: &Receipt, view: &View) -> Reply {
     let names = |nodes: &mut dyn Iterator<Item = replica::NodeId>| {
         Reply::Array(nodes.map(|node| Reply::bulk(view.name(node))).collect())
     };
-    let on_disk = receipt.holders.iter().filter(|holder| holder.medium == Medium::Disk).map(|holder| holder.node);
+    let on_disk = receipt.holders.iter().filter(|holder| holder.medium == AckLevel::Disk).map(|holder| holder.node);
     Reply::map([
         (Reply::copied(b"owners"), names(&mut receipt.nodes(Part::Owner))),
         (Reply::copied(b"stand-ins"), names(&mut receipt.nodes(Part::StandIn))),

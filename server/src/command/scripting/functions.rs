@@ -9,7 +9,7 @@ use crate::command::scripting::interpreter::{functions_of, header, is_plain_name
 use crate::command::scripting::{GROUP, KEYS, call_script};
 use crate::command::spec::access::KeyAccess;
 use crate::command::spec::subcommands;
-use crate::command::spec::{Command, NO_KEYS, here};
+use crate::command::spec::{Command, NO_KEYS, on_connection};
 use crate::glob;
 use crate::keyspace::functions::{Function, Library, name_of};
 use crate::node::Node;
@@ -22,15 +22,15 @@ use crate::resp::Reply;
 const FCALL: &[&str] = &["write", "denyoom", "noscript"];
 
 pub(in crate::command) static COMMANDS: &[Command] = &[
-    here("FCALL", -3, FCALL, KEYS, GROUP, "Calls a function of a library where its keys are.", fcall)
-        .and_there(unknown)
+    on_connection("FCALL", -3, FCALL, KEYS, GROUP, "Calls a function of a library where its keys are.", fcall)
+        .and_on_coordinator(unknown)
         .access(KeyAccess::All(Access::BOTH))
         .categories(&["scripting", "slow"]),
-    here("FCALL_RO", -3, FCALL, KEYS, GROUP, "As FCALL; the function may write nothing.", fcall)
-        .and_there(unknown)
+    on_connection("FCALL_RO", -3, FCALL, KEYS, GROUP, "As FCALL; the function may write nothing.", fcall)
+        .and_on_coordinator(unknown)
         .access(KeyAccess::All(Access::READ))
         .categories(&["scripting", "slow"]),
-    here(
+    on_connection(
         "FUNCTION",
         -2,
         &["noscript"],

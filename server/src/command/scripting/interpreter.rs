@@ -96,7 +96,7 @@ pub(crate) enum Reach {
 /// # Errors
 /// The script was stopped at a limit, or the store failed: the caller must roll the whole call back. An error that the
 /// script raises is a reply, and its earlier writes stay, as in Redis.
-pub(crate) fn carry_out_script(
+pub(crate) fn execute_script(
     script: &Script<'_>,
     words: (&[&[u8]], &[&[u8]]),
     keys: Option<&mut Keys<'_, '_>>,

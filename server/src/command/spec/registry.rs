@@ -8,7 +8,7 @@ use std::sync::{Arc, OnceLock};
 
 use replica::{Failure, Keys};
 
-use crate::command::spec::{Command, RunHere, subcommands};
+use crate::command::spec::{Command, OnConnection, subcommands};
 use crate::node::Node;
 use crate::request::arguments::Arguments;
 use crate::request::options;
@@ -33,7 +33,7 @@ fn name_of(name: &[u8]) -> Option<Name> {
 /// The entry points of the dispatcher, for commands that run other commands.
 pub(crate) struct Reentry {
     /// Checks and starts the command inside a `DOT.WITH`.
-    pub(crate) run_inner: RunHere,
+    pub(crate) run_inner: OnConnection,
     /// Starts a checked command of a cross-slot transaction.
     pub(crate) start: fn(&Command, &Arguments<'_>, &mut Session, &Arc<Node>) -> Step,
     /// Executes a forwarded command, or one of a script or transaction, on the coordinator.

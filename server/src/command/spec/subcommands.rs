@@ -1,7 +1,7 @@
 //! The subcommands of commands that have some, as rights name them and COMMAND INFO lists them.
 
 use crate::command::spec::registry::find;
-use crate::command::spec::{Command, KeyPlaces, NO_KEYS, SECOND, takes};
+use crate::command::spec::{Command, KeySpec, NO_KEYS, SECOND, takes};
 use crate::request::arguments::Arguments;
 use crate::request::session::Session;
 use crate::resp::Reply;
@@ -15,10 +15,10 @@ pub(crate) struct Subcommand {
     /// What COMMAND says of it.
     pub(crate) flags: &'static [&'static str],
     /// Where its keys stand.
-    pub(crate) keys: KeyPlaces,
+    pub(crate) keys: KeySpec,
 }
 
-const fn sub(name: &'static str, arity: i64, flags: &'static [&'static str], keys: KeyPlaces) -> Subcommand {
+const fn sub(name: &'static str, arity: i64, flags: &'static [&'static str], keys: KeySpec) -> Subcommand {
     Subcommand { name, arity, flags, keys }
 }
 

@@ -3,17 +3,16 @@
 
 use std::os::unix::fs::MetadataExt as _;
 use std::path::PathBuf;
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::{PoisonError, RwLock};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use rustls::client::WebPkiServerVerifier;
-use rustls::client::danger::ServerCertVerifier as _;
-use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
-use rustls::{CertificateError, RootCertStore};
+use rustls::pki_types::{CertificateDer, UnixTime};
 use tokio_rustls::TlsAcceptor;
+use x509_cert::certificate::{CertificateInner, Raw};
+use x509_cert::der::Decode as _;
 
 use crate::error::Error;
-use crate::net::tls::{NODE_NAME, PeerTls, TlsOptions, chain, for_clients};
+use crate::net::tls::{PeerTls, TlsOptions, chain, for_clients};
 
 /// So long before a certificate runs out it is said, every day.
 const SOON: Duration = Duration::from_secs(30 * DAY.as_secs());
@@ -138,17 +137,10 @@ fn stamps(options: &TlsOptions) -> Vec<Stamp> {
     files.map(stamp).collect()
 }
 
-/// The last moment at which a certificate is valid; nothing if it always is. Whoever checks one for a time after all
-/// times is told: this is looked at first, whoever vouches for it.
+/// When a certificate expires; `None` if it never does.
 fn runs_out(certificate: &CertificateDer<'_>) -> Option<UnixTime> {
-    let mut itself = RootCertStore::empty();
-    itself.add(certificate.clone()).ok()?;
-    let verifier = WebPkiServerVerifier::builder(Arc::new(itself)).build().ok()?;
-    let name = ServerName::try_from(NODE_NAME).ok()?;
-    match verifier.verify_server_cert(certificate, &[], &name, &[], NEVER) {
-        Err(rustls::Error::InvalidCertificate(CertificateError::ExpiredContext { not_after, .. })) => Some(not_after),
-        _ => None,
-    }
+    let validity = CertificateInner::<Raw>::from_der(certificate).ok()?.tbs_certificate.validity;
+    Some(UnixTime::since_unix_epoch(validity.not_after.to_unix_duration())).filter(|at| *at < NEVER)
 }
 
 /// What is said of a certificate that runs out soon.

@@ -177,14 +177,14 @@ impl WorkerRef {
             }
             let config = &worker.node.config;
             let limit = Duration::from_millis(config.stream_latency_ms.get());
-            worker.pace.follow(
+            worker.throttle.follow(
                 &worker.node.latencies,
                 worker.core.take_streamed(),
                 limit,
                 config.stream_bytes_per_s.get(),
             );
         }
-        let stream_bytes_per_s = worker.pace.bytes_per_s() / worker.node.workers() as u64;
+        let stream_bytes_per_s = worker.throttle.bytes_per_s() / worker.node.workers() as u64;
         worker.core.set(Settings { stream_bytes_per_s, ..settings(&worker.node) });
         worker.handle(Event::Tick);
         worker.node.stats.end_keys(worker.core.take_ended_keys());

@@ -21,7 +21,7 @@ use crate::runtime::worker::WorkerRef;
 use crate::telemetry::latency::Family;
 
 /// A command that has begun: what it was, and where its reply goes.
-pub struct Begun {
+pub struct InFlight {
     /// The connection's replies.
     pub outbox: Rc<Outbox>,
     /// The reply's place among them.
@@ -46,7 +46,7 @@ pub struct Begun {
     pub turn: Turn,
 }
 
-impl Begun {
+impl InFlight {
     fn end(&self, replies: &[Reply], node: &Node) {
         self.note(replies, node);
         let is_heard = self.is_heard && !self.client.has_left();
@@ -71,7 +71,7 @@ impl Begun {
 pub struct Gather {
     /// The number of its connection.
     pub client: u64,
-    begun: Cell<Option<Begun>>,
+    begun: Cell<Option<InFlight>>,
     /// What its client has seen, and where each answer is about.
     seen: Option<(Seen, Vec<PartitionId>)>,
     node: Arc<Node>,
@@ -99,18 +99,18 @@ async fn by_and_by(mut step: Step, mut budget: Budget, seen: Option<Seen>, node:
 
 impl Gather {
     /// Carries a step out; its reply goes where the command began.
-    pub fn start(step: Step, begun: Begun, node: &Arc<Node>, worker: &WorkerRef) {
+    pub fn start(step: Step, begun: InFlight, node: &Arc<Node>, worker: &WorkerRef) {
         Self::go_on(step, begun, Budget::of(node), node, worker);
     }
 
     /// Executes a step of a command with what is left of its budget.
-    fn go_on(step: Step, begun: Begun, budget: Budget, node: &Arc<Node>, worker: &WorkerRef) {
+    fn go_on(step: Step, begun: InFlight, budget: Budget, node: &Arc<Node>, worker: &WorkerRef) {
         match step {
             Step::Reply(reply) => begun.end(&[budget.finish(reply)], node),
             // What channels a client follows it is told, whatever it wants answered.
             Step::Replies(replies) => {
                 let is_told = replies.iter().all(|reply| matches!(reply, Reply::Push(_)));
-                Begun { is_heard: begun.is_heard || is_told, ..begun }.end(&replies, node);
+                InFlight { is_heard: begun.is_heard || is_told, ..begun }.end(&replies, node);
             }
             // How long it waits says nothing of how long it takes.
             Step::Wait(future) => {

@@ -1,6 +1,6 @@
 //! Derives the replica core's settings from the node's configuration.
 
-use replica::{Repeats, Settings};
+use replica::{RetryPolicy, Settings};
 
 use crate::node::{Node, budget};
 use crate::storage::disk::Durability;
@@ -30,11 +30,11 @@ pub(super) fn settings(node: &Node) -> Settings {
 }
 
 /// What `retry-writes` means. A removal that is done twice could free a lock that somebody else was given in between.
-fn repeats(retry_writes: u64, guards_locks: bool) -> Repeats {
+fn repeats(retry_writes: u64, guards_locks: bool) -> RetryPolicy {
     match retry_writes {
-        1 if !guards_locks => Repeats::IfEnded,
-        2 if !guards_locks => Repeats::IfGone,
-        _ => Repeats::Never,
+        1 if !guards_locks => RetryPolicy::IfEnded,
+        2 if !guards_locks => RetryPolicy::IfGone,
+        _ => RetryPolicy::Never,
     }
 }
 
@@ -46,8 +46,8 @@ mod tests {
     fn no_write_is_repeated_where_locks_ask_a_quorum() {
         assert_eq!(
             [0, 1, 2].map(|setting| repeats(setting, false)),
-            [Repeats::Never, Repeats::IfEnded, Repeats::IfGone]
+            [RetryPolicy::Never, RetryPolicy::IfEnded, RetryPolicy::IfGone]
         );
-        assert_eq!([0, 1, 2].map(|setting| repeats(setting, true)), [Repeats::Never; 3]);
+        assert_eq!([0, 1, 2].map(|setting| repeats(setting, true)), [RetryPolicy::Never; 3]);
     }
 }

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Mutex, PoisonError};
 
 use crate::storage::engine::batch_number::{NOTE, Note};
-use crate::storage::engine::high_water::{Entry, Ledger};
+use crate::storage::engine::high_water::{Entry, HighWater};
 use crate::storage::engine::{
     EVERYTHING, Edits, Engine, EngineError, KeyRange, Pace, Sync, VisitRecord, envelope, is_full,
 };
@@ -18,7 +18,7 @@ struct Last(u64);
 
 pub(super) struct Checked {
     raw: Box<dyn Engine>,
-    ledger: Ledger,
+    ledger: HighWater,
     folder: PathBuf,
     store: u64,
     last: Mutex<Last>,
@@ -29,7 +29,7 @@ impl Checked {
     ///
     /// # Errors
     /// [`EngineError::Damaged`] if its last batch is not the one that is owed.
-    pub(super) fn open(raw: Box<dyn Engine>, ledger: Ledger, folder: &Path) -> Result<Self, EngineError> {
+    pub(super) fn open(raw: Box<dyn Engine>, ledger: HighWater, folder: &Path) -> Result<Self, EngineError> {
         let entry = ledger.entry();
         let owed = if raw.wants_syncs() { entry.synced } else { entry.owed() };
         let note = match raw.get(NOTE)? {

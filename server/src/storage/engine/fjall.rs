@@ -1,6 +1,6 @@
 //! [fjall](https://docs.rs/fjall): a log-structured merge tree with a journal.
 //!
-//! What soon changes again or goes is kept apart ([`Recent`]), so that the tree sees a fourth of the edits of a
+//! What soon changes again or goes is kept apart ([`HotRecords`]), so that the tree sees a fourth of the edits of a
 //! cluster's writes.
 //!
 //! Blocks of tables are under checksums that fjall looks at whenever it reads one. Two things it does not look at
@@ -24,10 +24,10 @@ use fjall::{AbstractTree as _, Database, Keyspace, KeyspaceCreateOptions, Persis
 use replica::merge_scan;
 
 use crate::storage::engine::batch_number::{NOTE, Note};
-use crate::storage::engine::fjall::hot_records::{GROUPS, Overdue, Recent, Word, is_group, is_recent, oldest_of};
+use crate::storage::engine::fjall::hot_records::{GROUPS, HotRecords, Overdue, Word, is_group, is_recent, oldest_of};
 use crate::storage::engine::fjall::journal::Journals;
 use crate::storage::engine::fjall::journal::format::BATCH_BYTES;
-use crate::storage::engine::fjall::journal::preallocate::{Ahead, most_bytes};
+use crate::storage::engine::fjall::journal::preallocate::{Preallocator, most_bytes};
 use crate::storage::engine::fjall::journal::scrub::scrub;
 use crate::storage::engine::fjall::manifest::Manifest;
 use crate::storage::engine::fjall::rescue::KEYSPACE;
@@ -60,8 +60,8 @@ fn cache_bytes(has_large: bool) -> u64 {
 pub(super) struct Fjall {
     /// Nothing if it could not be opened again.
     tree: RwLock<Option<Tree>>,
-    recent: RwLock<Recent>,
-    ahead: Mutex<Ahead>,
+    recent: RwLock<HotRecords>,
+    ahead: Mutex<Preallocator>,
     folder: PathBuf,
     has_large: AtomicBool,
 }
@@ -97,7 +97,7 @@ impl Fjall {
     /// # Errors
     /// As [`Fjall::open`], and those of `on_damage`.
     pub(super) fn open_despite(path: &Path, on_damage: &mut OnDamage<'_>) -> Result<Self, EngineError> {
-        let ahead = Mutex::new(Ahead::before_opening(path)?);
+        let ahead = Mutex::new(Preallocator::before_opening(path)?);
         let has_large = path.join(LARGE).exists();
         let tree = Tree::open(path, has_large)?;
         let recent = RwLock::new(read_recent(&tree.records, on_damage)?);
@@ -118,22 +118,22 @@ impl Fjall {
         let mut ahead = self.ahead.lock().unwrap_or_else(PoisonError::into_inner);
         // The old one has to be gone first.
         drop(tree.take());
-        *ahead = Ahead::before_opening(&self.folder)?;
+        *ahead = Preallocator::before_opening(&self.folder)?;
         *tree = Some(Tree::open(&self.folder, true)?);
         Ok(())
     }
 
-    fn recent(&self) -> RwLockReadGuard<'_, Recent> {
+    fn recent(&self) -> RwLockReadGuard<'_, HotRecords> {
         self.recent.read().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn recent_mut(&self) -> RwLockWriteGuard<'_, Recent> {
+    fn recent_mut(&self) -> RwLockWriteGuard<'_, HotRecords> {
         self.recent.write().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 /// Reads the groups there are, from both ends if one cannot be got at.
-fn read_recent(records: &Keyspace, on_damage: &mut OnDamage<'_>) -> Result<Recent, EngineError> {
+fn read_recent(records: &Keyspace, on_damage: &mut OnDamage<'_>) -> Result<HotRecords, EngineError> {
     let (mut groups, mut is_whole) = (BTreeMap::new(), true);
     for item in records.prefix(GROUPS) {
         match item.into_inner() {
@@ -150,7 +150,7 @@ fn read_recent(records: &Keyspace, on_damage: &mut OnDamage<'_>) -> Result<Recen
     }
     let last = groups.last_key_value().map(|(key, group)| (key.as_ref(), group.as_ref()));
     let oldest = oldest_of(last).unwrap_or_default();
-    let mut recent = Recent::default();
+    let mut recent = HotRecords::default();
     for (key, group) in groups.into_iter().filter(|(key, _)| **key >= *oldest) {
         recent.read(&key, &group).or_else(&mut *on_damage)?;
     }

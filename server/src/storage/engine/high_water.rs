@@ -96,7 +96,7 @@ fn boot() -> [u8; 16] {
 }
 
 /// The file.
-pub(super) struct Ledger {
+pub(super) struct HighWater {
     file: File,
     state: Mutex<State>,
 }
@@ -107,7 +107,7 @@ struct State {
     synced_at: Instant,
 }
 
-impl Ledger {
+impl HighWater {
     /// The one of records that do not exist yet.
     ///
     /// # Errors
@@ -227,7 +227,7 @@ fn has_notes(records: &Path) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use super::{Entry, Ledger};
+    use super::{Entry, HighWater};
     use crate::storage::engine::{EngineKind, Sync, open};
 
     /// The story: a node whose ledger was gone took its own records for another release's, whatever it was told to do
@@ -241,7 +241,7 @@ mod tests {
             drop(engine);
             let records = folder.path().join(name);
             std::fs::remove_file(records.join("ledger")).unwrap();
-            assert!(Ledger::open(&records).err().unwrap().to_string().contains("its ledger is gone"));
+            assert!(HighWater::open(&records).err().unwrap().to_string().contains("its ledger is gone"));
         }
     }
 
@@ -249,25 +249,25 @@ mod tests {
     fn of_two_slots_one_may_be_lost() {
         let folder = tempfile::tempdir().unwrap();
         let records = folder.path().join("records");
-        let ledger = Ledger::create(&records).unwrap();
+        let ledger = HighWater::create(&records).unwrap();
         for written in 1..=5 {
             ledger.change(|entry| *entry = Entry { written, ..*entry }).unwrap();
         }
         drop(ledger);
         let path = records.join("ledger");
         let whole = std::fs::read(&path).unwrap();
-        assert_eq!(Ledger::open(&records).unwrap().entry().written, 5);
+        assert_eq!(HighWater::open(&records).unwrap().entry().written, 5);
         for (broken, left) in [(vec![0], 4), (vec![4096], 5), (vec![20], 4)].map(|(at, left)| (at, left)) {
             let mut bytes = whole.clone();
             // The fifth change is turn 6, in the first slot.
             broken.iter().for_each(|at: &usize| bytes[*at] ^= 1);
             std::fs::write(&path, bytes).unwrap();
-            assert_eq!(Ledger::open(&records).unwrap().entry().written, left, "{broken:?}");
+            assert_eq!(HighWater::open(&records).unwrap().entry().written, left, "{broken:?}");
         }
         let mut bytes = whole;
         (bytes[10], bytes[4106]) = (bytes[10] ^ 1, bytes[4106] ^ 1);
         std::fs::write(&path, bytes).unwrap();
-        assert!(Ledger::open(&records).err().unwrap().to_string().contains("ledger cannot be read"));
+        assert!(HighWater::open(&records).err().unwrap().to_string().contains("ledger cannot be read"));
     }
 
     #[test]
@@ -276,11 +276,11 @@ mod tests {
         let records = folder.path().join("records");
         std::fs::create_dir(&records).unwrap();
         std::fs::write(records.join("ledger.new"), b"half").unwrap();
-        assert_eq!(Ledger::open(&records).unwrap().entry().written, 0);
+        assert_eq!(HighWater::open(&records).unwrap().entry().written, 0);
         let (elsewhere, link) = (folder.path().join("elsewhere"), folder.path().join("link"));
         std::fs::create_dir(&elsewhere).unwrap();
         std::os::unix::fs::symlink(&elsewhere, &link).unwrap();
-        assert_eq!(Ledger::open(&link).unwrap().entry().written, 0);
+        assert_eq!(HighWater::open(&link).unwrap().entry().written, 0);
     }
 
     #[test]
@@ -289,6 +289,6 @@ mod tests {
         let records = folder.path().join("records");
         std::fs::create_dir(&records).unwrap();
         std::fs::write(records.join("0.jnl"), b"something").unwrap();
-        assert!(Ledger::open(&records).err().unwrap().to_string().contains("another release"));
+        assert!(HighWater::open(&records).err().unwrap().to_string().contains("another release"));
     }
 }

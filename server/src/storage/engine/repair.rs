@@ -17,7 +17,7 @@ use crate::error::Error;
 use crate::storage::engine::batch_number::{Missing, NOTE, Note};
 use crate::storage::engine::checked::Checked;
 use crate::storage::engine::fjall::rescue::{self, Tables};
-use crate::storage::engine::high_water::{Entry, Ledger};
+use crate::storage::engine::high_water::{Entry, HighWater};
 use crate::storage::engine::long_keys::LongKeys;
 use crate::storage::engine::salvage::{salvage, salvage_by_name};
 use crate::storage::engine::unreadable::{copy_through, remove};
@@ -62,7 +62,7 @@ pub fn mend(
     let (mending, mended, scratch) = (beside(&path, ".mending"), beside(&path, ".mended"), beside(&path, ".scratch"));
     let io_failed = |why| Error::of_records(&path, EngineError::from(why));
     remove(&mending).and_then(|()| remove(&scratch)).map_err(io_failed)?;
-    let ledger = Ledger::create(&mending)?;
+    let ledger = HighWater::create(&mending)?;
     let mut loss = Loss::default();
     let write = |loss: &mut Loss| -> Result<(), EngineError> {
         let records: Arc<dyn Engine> = Arc::new(Checked::open(open_raw(kind, &mending)?, ledger, &mending)?);
@@ -111,7 +111,7 @@ fn lay_out(
     scratch: &Path,
     loss: &mut Loss,
 ) -> Result<(Box<dyn Engine>, Option<Tables>), EngineError> {
-    let entry = Ledger::open(path).map_or_else(|_| Entry::default(), |ledger| ledger.entry());
+    let entry = HighWater::open(path).map_or_else(|_| Entry::default(), |ledger| ledger.entry());
     match kind {
         EngineKind::Fjall => {
             let (opened, tables) = rescue::open_readable(path, scratch, &entry, loss)?;
@@ -128,7 +128,7 @@ fn lay_out(
 
 /// Notes batches that are missing at the end: an engine may have gone back before them.
 fn note_end(path: &Path, old: &dyn Engine, loss: &mut Loss) -> Result<(), EngineError> {
-    let entry = Ledger::open(path).map_or_else(|_| Entry::default(), |ledger| ledger.entry());
+    let entry = HighWater::open(path).map_or_else(|_| Entry::default(), |ledger| ledger.entry());
     let owed = if old.wants_syncs() { entry.synced } else { entry.owed() };
     let last = old.get(NOTE)?.and_then(|record| Note::unseal(&record)).map_or(0, |note| note.number);
     if last < owed {

@@ -68,11 +68,11 @@ impl ToServer {
     fn send(&mut self) -> Result<(), Error> {
         self.bytes = 0;
         let commands = std::mem::take(&mut self.waiting);
-        self.carry_out(&commands, may_come_twice)
+        self.execute(&commands, may_come_twice)
     }
 
     /// Has commands carried out; what fails for the moment is tried again, if that does no harm.
-    fn carry_out(&mut self, commands: &[Words], may_come_twice: fn(&Words) -> bool) -> Result<(), Error> {
+    fn execute(&mut self, commands: &[Words], may_come_twice: fn(&Words) -> bool) -> Result<(), Error> {
         let mut answers = self.client.ask_each(commands)?;
         let mut pause = TRY_AGAIN_TIME;
         for _ in 1..TRIES {
@@ -168,7 +168,7 @@ impl Sink for ToServer {
                 comes[at] = true;
             }
         }
-        self.carry_out(&removals, |_| true)?;
+        self.execute(&removals, |_| true)?;
         Ok(comes)
     }
 
@@ -197,7 +197,7 @@ impl Sink for ToServer {
                 b"HSET" | b"SADD" | b"ZADD" => self.put(removal)?,
                 _ => {
                     self.send()?;
-                    self.carry_out(&[removal], |_| true)?;
+                    self.execute(&[removal], |_| true)?;
                 }
             }
         }

@@ -9,7 +9,7 @@ use crate::command::data::sets::limit;
 use crate::command::data::sorted::range::Ranged;
 use crate::command::data::sorted::{STORED, Scored, in_order, shown, sort};
 use crate::command::limits::check_name;
-use crate::command::requests::{Asker, call_at, request};
+use crate::command::requests::{RequestOptions, call_at, request};
 use crate::command::spec::COUNTED;
 use crate::keyspace::dump::Contents;
 use crate::node::Node;
@@ -212,7 +212,7 @@ pub(super) fn zintercard(arguments: &Arguments<'_>, session: &mut Session, node:
 }
 
 /// Puts the members in the place of whatever is there, and tells how many there are.
-pub(crate) fn put(to: &[u8], all: Vec<Scored>, event: &str, asker: &Asker, node: &Arc<Node>) -> Step {
+pub(crate) fn put(to: &[u8], all: Vec<Scored>, event: &str, asker: &RequestOptions, node: &Arc<Node>) -> Step {
     let count = all.len();
     let contents = Contents::Sorted(all.into_iter().map(|(member, score)| (ByteString(member), score)).collect());
     call_at(to, &Call::store(event, to, contents), asker, node).map_reply(move |reply| match reply {
@@ -222,7 +222,7 @@ pub(crate) fn put(to: &[u8], all: Vec<Scored>, event: &str, asker: &Asker, node:
 }
 
 fn store(arguments: &Arguments<'_>, session: &Session, node: &Arc<Node>, algebra: Algebra) -> Step {
-    let (to, asker, keeper) = (arguments.get(1).to_vec(), Asker::of(session), Arc::clone(node));
+    let (to, asker, keeper) = (arguments.get(1).to_vec(), RequestOptions::of(session), Arc::clone(node));
     if let Err(refused) = check_name(node, &to) {
         return refused.into();
     }
@@ -253,7 +253,7 @@ pub(super) fn zrangestore(arguments: &Arguments<'_>, session: &mut Session, node
     if let Err(refused) = Ranged::parse(arguments, 3, false) {
         return refused.at_once(node);
     }
-    let (to, from, asker) = (arguments.get(1).to_vec(), arguments.get(2), Asker::of(session));
+    let (to, from, asker) = (arguments.get(1).to_vec(), arguments.get(2), RequestOptions::of(session));
     if let Err(refused) = check_name(node, &to).and_then(|()| check_name(node, from)) {
         return refused.into();
     }

@@ -17,7 +17,7 @@ use crate::command::spec::access::KeyAccess;
 use crate::command::spec::events;
 use crate::command::spec::events::Events;
 use crate::command::spec::subcommands;
-use crate::command::spec::{Command, IN_TURN, KeyPlaces, SECOND, WRITE, here, there};
+use crate::command::spec::{Command, IN_TURN, KeySpec, SECOND, WRITE, on_connection, on_coordinator};
 use crate::keyspace::quorums::Quorums;
 use crate::keyspace::stream::EntryId;
 use crate::keyspace::stream::group::{Delivery, Group, Notes, groups};
@@ -32,7 +32,7 @@ use crate::request::step::Step;
 use crate::resp::Reply;
 
 pub(in crate::command) static COMMANDS: &[Command] = &[
-    there(
+    on_coordinator(
         "XGROUP",
         -2,
         WRITE,
@@ -43,16 +43,16 @@ pub(in crate::command) static COMMANDS: &[Command] = &[
     )
     .subcommands(subcommands::XGROUP)
     .notifies(Events::Custom(events::xgroup)),
-    here(
+    on_connection(
         "XREADGROUP",
         -7,
         &["write", "blocking", "movablekeys", IN_TURN],
-        KeyPlaces::Streams,
+        KeySpec::Streams,
         GROUP,
         "Entries that nobody of a group was given yet, or those that a consumer has not acknowledged; may wait.",
         xreadgroup,
     )
-    .and_there(xreadgroup_there)
+    .and_on_coordinator(xreadgroup_on_coordinator)
     .access(KeyAccess::All(Access::BOTH)),
 ];
 
@@ -373,7 +373,7 @@ fn xreadgroup(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>
     })
 }
 
-fn xreadgroup_there(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) -> Done {
+fn xreadgroup_on_coordinator(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) -> Done {
     let mut wanted = Wanted::parse(arguments)?;
     [&wanted.group, &wanted.consumer].into_iter().try_for_each(|name| check_name(node, &name.0))?;
     // Each delivery carries all three names.

@@ -12,7 +12,7 @@ use crate::command::data::streams::{GROUP, last_id, length, shown};
 use crate::command::limits::check_name;
 use crate::command::requests::look_at;
 use crate::command::spec::subcommands;
-use crate::command::spec::{Command, READ, SECOND, here};
+use crate::command::spec::{Command, READ, SECOND, on_connection};
 use crate::keyspace::stream::EntryId;
 use crate::keyspace::stream::group::{Delivery, Group, groups};
 use crate::keyspace::stream::progress::Progress;
@@ -21,7 +21,7 @@ use crate::request::arguments::Arguments;
 use crate::request::error::{Done, Refused};
 use crate::resp::Reply;
 
-pub(in crate::command) static COMMANDS: &[Command] = &[here(
+pub(in crate::command) static COMMANDS: &[Command] = &[on_connection(
     "XINFO",
     -2,
     READ,
@@ -30,7 +30,7 @@ pub(in crate::command) static COMMANDS: &[Command] = &[here(
     "STREAM key [FULL [COUNT n]], GROUPS key, CONSUMERS key group: what a stream is, and who shares it.",
     |arguments, session, node| look_at(arguments.get(2), arguments, session, node),
 )
-.and_there(xinfo)
+.and_on_coordinator(xinfo)
 .subcommands(subcommands::XINFO)];
 
 fn xinfo(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) -> Done {

@@ -9,9 +9,9 @@ use crate::acl::Access;
 use crate::command::data::streams::groups::{entry, group_of, no_such_group};
 use crate::command::data::streams::{GROUP, invalid_id};
 use crate::command::limits::{CELLS_TIMES_KEY_BYTES, check_cells_of, check_name};
-use crate::command::requests::looks;
+use crate::command::requests::read_on_coordinator;
 use crate::command::spec::access::KeyAccess;
-use crate::command::spec::{Command, ONE_KEY, READ, REMOVE_FAST, there};
+use crate::command::spec::{Command, ONE_KEY, READ, REMOVE_FAST, on_coordinator};
 use crate::keyspace::stream::EntryId;
 use crate::keyspace::stream::group::{Delivery, Group, Notes};
 use crate::node::Node;
@@ -20,11 +20,19 @@ use crate::request::error::{Done, Refused};
 use crate::resp::{Reply, parse_integer};
 
 pub(in crate::command) static COMMANDS: &[Command] = &[
-    there("XACK", -4, REMOVE_FAST, ONE_KEY, GROUP, "Entries are done with; says how many.", xack),
-    looks("XPENDING", -3, READ, ONE_KEY, GROUP, "What a group was given and has not acknowledged.", xpending),
-    there("XCLAIM", -6, REMOVE_FAST, ONE_KEY, GROUP, "Gives entries to another consumer.", xclaim)
+    on_coordinator("XACK", -4, REMOVE_FAST, ONE_KEY, GROUP, "Entries are done with; says how many.", xack),
+    read_on_coordinator(
+        "XPENDING",
+        -3,
+        READ,
+        ONE_KEY,
+        GROUP,
+        "What a group was given and has not acknowledged.",
+        xpending,
+    ),
+    on_coordinator("XCLAIM", -6, REMOVE_FAST, ONE_KEY, GROUP, "Gives entries to another consumer.", xclaim)
         .access(KeyAccess::All(Access::BOTH)),
-    there(
+    on_coordinator(
         "XAUTOCLAIM",
         -6,
         REMOVE_FAST,

@@ -109,7 +109,7 @@ fn place_of(groups: &VecDeque<Group>, number: u64) -> Option<usize> {
 
 /// The last words on recent records.
 #[derive(Debug)]
-pub(crate) struct Recent {
+pub(crate) struct HotRecords {
     limit_bytes: usize,
     last: BTreeMap<Shelf, BTreeMap<Name, Last>>,
     /// The groups there are, in the order of their numbers.
@@ -118,13 +118,13 @@ pub(crate) struct Recent {
     next: u64,
 }
 
-impl Default for Recent {
+impl Default for HotRecords {
     fn default() -> Self {
         Self::within_bytes(GROUPS_BYTES)
     }
 }
 
-impl Recent {
+impl HotRecords {
     fn within_bytes(limit_bytes: usize) -> Self {
         Self { limit_bytes, last: BTreeMap::new(), groups: VecDeque::new(), bytes: 0, next: 0 }
     }
@@ -181,7 +181,7 @@ impl Recent {
         self.next = number + 1;
     }
 
-    /// What has to be done in the tree so that the groups are not too many; [`Recent::forget`] follows when it is.
+    /// What has to be done in the tree so that the groups are not too many; [`HotRecords::forget`] follows when it is.
     pub(crate) fn overdue(&self) -> Overdue {
         let (mut overdue, mut bytes) = (Overdue::default(), self.bytes);
         // The newest stays, however large it is.
@@ -361,7 +361,7 @@ mod tests {
 
     use quickcheck::quickcheck;
 
-    use super::{GROUPS, Recent, edits, encode, has_recent, is_group, is_recent, is_whole, value_len};
+    use super::{GROUPS, HotRecords, edits, encode, has_recent, is_group, is_recent, is_whole, value_len};
     use crate::storage::engine::EVERYTHING;
 
     const LIMIT_BYTES: usize = 200;
@@ -376,7 +376,7 @@ mod tests {
     }
 
     /// As an engine does.
-    fn write(recent: &mut Recent, tree: &mut Tree, puts: &Tree, removed: &[Vec<u8>]) {
+    fn write(recent: &mut HotRecords, tree: &mut Tree, puts: &Tree, removed: &[Vec<u8>]) {
         let mut words: Vec<(&[u8], Option<&[u8]>)> = Vec::new();
         words.extend(puts.iter().map(|(key, value)| (key.as_slice(), Some(value.as_slice()))));
         words.extend(removed.iter().filter(|key| !puts.contains_key(*key)).map(|key| (key.as_slice(), None)));
@@ -387,7 +387,7 @@ mod tests {
         recent.forget(&overdue);
     }
 
-    fn shown(recent: &Recent, tree: &Tree) -> Tree {
+    fn shown(recent: &HotRecords, tree: &Tree) -> Tree {
         let mut shown: Tree =
             tree.iter().filter(|(key, _)| !is_group(key)).map(|(k, v)| (k.clone(), v.clone())).collect();
         for (key, value) in recent.within(EVERYTHING, usize::MAX) {
@@ -396,8 +396,8 @@ mod tests {
         shown
     }
 
-    fn reopened(tree: &Tree) -> Recent {
-        let mut recent = Recent::within_bytes(LIMIT_BYTES);
+    fn reopened(tree: &Tree) -> HotRecords {
+        let mut recent = HotRecords::within_bytes(LIMIT_BYTES);
         tree.iter().filter(|(key, _)| is_group(key)).for_each(|(key, group)| recent.read(key, group).unwrap());
         recent
     }
@@ -405,7 +405,7 @@ mod tests {
     quickcheck! {
         /// Partitions change again and again; events are logged once, and removed sometime.
         fn what_was_written_is_there_and_what_was_removed_is_not_also_after_an_opening(batches: Vec<(Vec<u8>, Vec<u8>, bool)>) -> bool {
-            let (mut recent, mut tree, mut model, mut next) = (Recent::within_bytes(LIMIT_BYTES), Tree::new(), Tree::new(), 0u32);
+            let (mut recent, mut tree, mut model, mut next) = (HotRecords::within_bytes(LIMIT_BYTES), Tree::new(), Tree::new(), 0u32);
             batches.into_iter().all(|(partitions, removed, reopens)| {
                 let (mut puts, mut gone) = (Tree::new(), Vec::new());
                 for partition in partitions {
@@ -442,7 +442,7 @@ mod tests {
                 [&[if *log { b'L' } else { b'M' }, high % 2, low % 4], &name[..]].concat()
             };
             let words: Tree = keys.iter().map(|it| (key(it), vec![1])).collect();
-            let (mut recent, mut tree) = (Recent::within_bytes(usize::MAX), Tree::new());
+            let (mut recent, mut tree) = (HotRecords::within_bytes(usize::MAX), Tree::new());
             write(&mut recent, &mut tree, &words, &[]);
             let ends = [[b"L".as_slice(), &from].concat(), [b"M".as_slice(), &upto].concat()];
             let is_right = |range| {
@@ -471,7 +471,7 @@ mod tests {
     /// The point of it all.
     #[test]
     fn what_is_put_and_removed_before_its_group_goes_is_never_put_into_the_tree() {
-        let (mut recent, mut tree) = (Recent::within_bytes(LIMIT_BYTES), Tree::new());
+        let (mut recent, mut tree) = (HotRecords::within_bytes(LIMIT_BYTES), Tree::new());
         for n in 0..100u32 {
             let key = |n: u32| [b"L".as_slice(), &n.to_be_bytes()].concat();
             let removed: Vec<_> = n.checked_sub(2).map(key).into_iter().collect();
@@ -483,7 +483,7 @@ mod tests {
     /// Damage may bring back a group whose removal was lost: what says so itself is not believed.
     #[test]
     fn a_group_says_which_have_gone_before_it() {
-        let (mut recent, mut tree) = (Recent::within_bytes(LIMIT_BYTES), Tree::new());
+        let (mut recent, mut tree) = (HotRecords::within_bytes(LIMIT_BYTES), Tree::new());
         for n in 0..50u8 {
             write(&mut recent, &mut tree, &[(vec![b'M', 0, n], vec![n; 40])].into(), &[]);
         }

@@ -20,7 +20,7 @@ use std::path::{Path, PathBuf};
 
 use crate::storage::engine::batch_number::{Missing, NOTE};
 use crate::storage::engine::fjall::journal::format::{Batch, SEQNO, batch_at};
-use crate::storage::engine::fjall::journal::fragments::Remains;
+use crate::storage::engine::fjall::journal::fragments::Fragments;
 use crate::storage::engine::fjall::journal::preallocate::PAGE;
 use crate::storage::engine::high_water::Entry;
 use crate::storage::engine::unreadable::read_through;
@@ -143,7 +143,7 @@ impl Journals {
     fn mend(&mut self, bytes: &[u8], at: usize, next: Option<&(Batch, usize)>, before: Option<&Batch>) -> bool {
         let Some(file) = self.files.last_mut() else { return false };
         let end = next.map_or(file.used, |(_, from)| *from).max(at);
-        let remains = Remains::of(&bytes[at..end]);
+        let remains = Fragments::of(&bytes[at..end]);
         self.torn = self.torn.or(remains.note().map(|note| note.number));
         self.lost.extend(remains.lost.iter().cloned());
         self.lost_bytes += remains.lost_bytes;
@@ -329,7 +329,7 @@ mod tests {
         }
         drop(engine);
         let records = folder.join("records");
-        let entry = crate::storage::engine::high_water::Ledger::open(&records).unwrap().entry();
+        let entry = crate::storage::engine::high_water::HighWater::open(&records).unwrap().entry();
         let journal = records.join("1.jnl");
         let bytes = std::fs::read(&journal).unwrap();
         let end = bytes.iter().rposition(|byte| *byte != 0).unwrap() + 1;
@@ -430,7 +430,7 @@ mod tests {
         engine.write(&mut (40..50).map(|n| (pairs[n].0.as_slice(), None)), Sync::Disk).unwrap();
         drop(engine);
         let records = folder.path().join("records");
-        let entry = crate::storage::engine::high_water::Ledger::open(&records).unwrap().entry();
+        let entry = crate::storage::engine::high_water::HighWater::open(&records).unwrap().entry();
         let journal = records.join("1.jnl");
         let bytes = std::fs::read(&journal).unwrap();
         let last = (0..).find_map(|n| batch_at(&bytes, n, entry.store).filter(|batch| batch.note.number == 2));
@@ -462,7 +462,7 @@ mod tests {
             .unwrap();
         drop(engine);
         let records = folder.path().join("records");
-        let entry = crate::storage::engine::high_water::Ledger::open(&records).unwrap().entry();
+        let entry = crate::storage::engine::high_water::HighWater::open(&records).unwrap().entry();
         let journal = records.join("1.jnl");
         let mut bytes = std::fs::read(&journal).unwrap();
         let at = bytes.iter().position(|byte| *byte == b'w').unwrap();

@@ -27,7 +27,7 @@ const TAIL_BYTES: usize = 1 + 8 + TRAILER.len();
 
 /// What is left, and what is not.
 #[derive(Debug, Default)]
-pub(crate) struct Remains<'b> {
+pub(crate) struct Fragments<'b> {
     /// Whole items by key, each as it stands in the journal: of two with one key the later.
     items: BTreeMap<&'b [u8], &'b [u8]>,
     /// The keys of those that are not whole, as far as they can be made out.
@@ -96,7 +96,7 @@ fn is_whole(key: &[u8], record: &[u8]) -> bool {
     if is_group(key) { is_whole_group(key, record) } else { envelope::unseal(key, record).is_some() }
 }
 
-impl<'b> Remains<'b> {
+impl<'b> Fragments<'b> {
     /// Looks through a stretch that begins where a batch should.
     pub(crate) fn of(stretch: &'b [u8]) -> Self {
         let (mut remains, mut removals) = (Self::default(), Vec::new());

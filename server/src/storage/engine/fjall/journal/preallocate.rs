@@ -30,7 +30,7 @@ const LOOKED_FOR_FROM_BYTES: u64 = 63_000_000;
 pub(super) static PAGE: [u8; 4096] = [0; 4096];
 
 /// How far the newest journal is used, and how far it is filled.
-pub(in crate::storage::engine) struct Ahead {
+pub(in crate::storage::engine) struct Preallocator {
     folder: PathBuf,
     /// The number of the journal that comes next.
     next: u64,
@@ -50,7 +50,7 @@ pub(in crate::storage::engine) fn most_bytes(key: &[u8], value: Option<&[u8]>) -
     ITEM_BYTES + key.len() + value_bytes + value_bytes / 64
 }
 
-impl Ahead {
+impl Preallocator {
     /// For a folder that fjall has yet to open.
     ///
     /// # Errors
@@ -121,7 +121,7 @@ mod tests {
     use fastrand::Rng;
     use rustix::fs::{SeekFrom, seek};
 
-    use super::{Ahead, PIECE_BYTES};
+    use super::{PIECE_BYTES, Preallocator};
     use crate::storage::engine::fjall::journal::journals_in;
     use crate::storage::engine::{Engine, EngineKind, Sync, open};
 
@@ -174,7 +174,7 @@ mod tests {
         const BATCH: usize = 1024 * 1024;
         let folder = tempfile::tempdir().unwrap();
         let journal = |number: u64| folder.path().join(format!("{number}.jnl"));
-        let mut ahead = Ahead::before_opening(folder.path()).unwrap();
+        let mut ahead = Preallocator::before_opening(folder.path()).unwrap();
         ahead.expect(BATCH as u64, false);
         for number in [1, 2] {
             std::fs::write(journal(number), vec![7; BATCH]).unwrap();
@@ -189,7 +189,7 @@ mod tests {
     #[test]
     fn nothing_goes_over_what_is_there_however_little_was_expected() {
         let folder = tempfile::tempdir().unwrap();
-        let mut ahead = Ahead::before_opening(folder.path()).unwrap();
+        let mut ahead = Preallocator::before_opening(folder.path()).unwrap();
         let journal = folder.path().join("1.jnl");
         std::fs::write(&journal, vec![7; 100_000]).unwrap();
         (0..3).for_each(|_| ahead.expect(10, true));
@@ -209,7 +209,7 @@ mod tests {
         const BATCH: usize = 1024 * 1024;
         let folder = tempfile::tempdir().unwrap();
         let journal = folder.path().join("1.jnl");
-        let mut ahead = Ahead::before_opening(folder.path()).unwrap();
+        let mut ahead = Preallocator::before_opening(folder.path()).unwrap();
         std::os::unix::fs::symlink(&journal, &journal).unwrap(); // opening it fails
         ahead.expect(BATCH as u64, true);
         ahead.expect(10, true);
