@@ -36,6 +36,7 @@ mod overload;
 mod page;
 mod partition_transcript;
 mod peer_port;
+mod reference;
 mod reload;
 mod scripts;
 mod sessions;

@@ -1,7 +1,8 @@
-//! The simulator's runs, the models and the compatibility checks, linked as one program.
+//! The simulator's runs, the models, and the checks of compatibility and style, linked as one program.
 
 mod models;
 mod released_bytes;
 #[cfg(feature = "released")]
 mod released_paths;
 mod simulation;
+mod source;

@@ -1,4 +1,4 @@
-//! Keys: how they end, are drawn, walked, counted and restored; and the table of commands.
+//! Keys: how they end, are drawn, walked, counted and restored.
 
 use std::time::Duration;
 
@@ -177,22 +177,4 @@ fn small_things_that_were_wrong_once() {
     client.run("HSET h f 1");
     assert_eq!(client.run("HRANDFIELD h -5 WITHVALUES").lines().count(), 10);
     assert_eq!(client.run("SORT nothing BY x LIMIT 0 1"), "");
-}
-
-#[test]
-fn every_command_is_in_the_table_and_the_table_has_no_other() {
-    let (node, _data) = alone();
-    let table = include_str!("../../../COMMANDS.md");
-    let listed: Vec<String> = node.client().run("COMMAND LIST").lines().map(str::to_ascii_uppercase).collect();
-    let rows: Vec<&str> = table.lines().filter(|line| line.starts_with("| `")).collect();
-    let first_cells = rows.iter().filter_map(|row| row.split(" | ").next());
-    let named: Vec<&str> = first_cells.flat_map(|cell| cell.split('`').skip(1).step_by(2)).collect();
-    let is_named = |command: &String| named.iter().any(|name| name.split([' ', '|']).next() == Some(command));
-    let missing: Vec<&String> = listed.iter().filter(|command| !is_named(command)).collect();
-    assert!(missing.is_empty(), "not in the table: {missing:?}");
-    let options = ["R", "W", "PR", "PW", "DW", "STRICT", "MONOTONIC", "TIMEOUT", "STAGE", "REVERT"];
-    let names = named.iter().filter_map(|name| name.split([' ', '|']).next());
-    let unknown: Vec<&str> =
-        names.filter(|name| !options.contains(name) && !listed.iter().any(|command| command == name)).collect();
-    assert!(unknown.is_empty(), "in the table and no command: {unknown:?}");
 }

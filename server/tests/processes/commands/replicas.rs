@@ -176,6 +176,20 @@ fn a_value_written_with_a_context_may_be_given_time() {
 }
 
 #[test]
+fn dot_status_shows_the_background_tasks() {
+    let data = tempfile::tempdir().unwrap();
+    let node = crate::support::Process::serve(data.path(), &[]);
+    let mut client = node.client();
+    let has_run = |status: &str, task: &str| {
+        status.split_once(&format!("task\n{task}\nstate\nwaiting\nrounds\n")).is_some_and(|it| !it.1.starts_with('0'))
+    };
+    let status = client.until("DOT.STATUS", |status| has_run(status, "heartbeat") && has_run(status, "node-file"));
+    assert!(status.contains("task\nfile-scrub\n") && !has_run(&status, "file-scrub"), "{status}");
+    crate::support::said(&crate::support::dotted(&["scrub", "--node", &node.address]));
+    client.until("DOT.STATUS", |status| has_run(status, "file-scrub"));
+}
+
+#[test]
 fn dot_status_tells_how_the_node_stands() {
     let three = Three::start();
     let mut a = three.client(0);

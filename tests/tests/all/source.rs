@@ -1,0 +1,228 @@
+//! Rules for the source text: imports point down the layers, and comments and links stand alone.
+
+use std::path::{Path, PathBuf};
+
+/// The layers of a folder, from the top. A module may import only from the rows below its own.
+const LAYERS: &[(&str, &[&str])] = &[
+    (
+        "server/src",
+        &[
+            "compat",
+            "serve",
+            "runtime http tools",
+            "command",
+            "request",
+            "node",
+            "peer",
+            "clients",
+            "acl keyspace",
+            "config",
+            "storage",
+            "telemetry",
+            "net",
+            "os",
+            "resp error glob",
+        ],
+    ),
+    (
+        "server/src/command",
+        &[
+            "dispatch",
+            "table",
+            "dot",
+            "admin",
+            "transactions",
+            "procedures",
+            "map_reduce",
+            "scripting",
+            "data",
+            "rounds monitoring",
+            "authorize events requests",
+            "limits",
+            "spec",
+        ],
+    ),
+    (
+        "replica/src",
+        &[
+            "sim",
+            "core coverage",
+            "capabilities duplicate_id partition",
+            "cluster pack",
+            "application cluster_metadata message",
+            "operation",
+            "store",
+            "record",
+            "layout residual",
+            "context detector hash_tree model placement quorum",
+            "digest",
+            "error id",
+        ],
+    ),
+    ("crdt/src", &["laws serde_form", "types", "sequence stored token", "bytes", "kernel", "cell error small_map"]),
+];
+
+fn root() -> &'static Path {
+    Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("the workspace")
+}
+
+/// The files with this extension below a folder, by their paths from the workspace's root.
+fn files(folder: impl AsRef<Path>, extension: &str) -> Vec<(PathBuf, String)> {
+    let mut found = Vec::new();
+    for entry in std::fs::read_dir(root().join(&folder)).expect("a folder").flatten() {
+        let path = folder.as_ref().join(entry.file_name());
+        if entry.path().is_dir()
+            && entry.file_name() != "target"
+            && !entry.file_name().to_string_lossy().starts_with('.')
+        {
+            found.extend(files(path, extension));
+        } else if path.extension().is_some_and(|it| it == extension) {
+            found.push((path, std::fs::read_to_string(entry.path()).expect("text")));
+        }
+    }
+    found
+}
+
+/// The code of a file without comments, tests and public re-exports.
+fn code(text: &str) -> String {
+    let text = text.split("#[cfg(test)]\nmod tests {").next().unwrap_or_default();
+    let (mut code, mut is_skipped) = (String::new(), false);
+    for line in text.lines().map(str::trim).filter(|line| !line.starts_with("//")) {
+        is_skipped |= line.starts_with("pub use ") || line == "#[cfg(test)]";
+        code.extend((!is_skipped).then(|| format!("{line} ")));
+        is_skipped &= !line.ends_with([';', '}']);
+    }
+    code
+}
+
+/// The paths that a `use` tree or a path at the start of the text names, and the rest of the text.
+fn paths(text: &str) -> (Vec<Vec<&str>>, &str) {
+    if let Some(mut rest) = text.strip_prefix('{') {
+        let mut all = Vec::new();
+        loop {
+            let (found, after) = paths(rest.trim_start());
+            let end = after.find([',', '}']).expect("a group ends");
+            all.extend(found);
+            rest = &after[end + 1..];
+            if after[end..].starts_with('}') {
+                return (all, rest);
+            }
+        }
+    }
+    let (name, rest) = text.split_at(text.find(|c: char| !c.is_alphanumeric() && c != '_').unwrap_or(text.len()));
+    let Some(rest) = rest.strip_prefix("::") else { return (vec![vec![name]], rest) };
+    let (tails, rest) = paths(rest);
+    (tails.into_iter().map(|tail| [vec![name], tail].concat()).collect(), rest)
+}
+
+/// The paths from the crate's root that a module's code names. A name in the root stands for where `lib` takes it from.
+fn imports<'t>(module: &[&'t str], code: &'t str, lib: &'t str) -> Vec<Vec<&'t str>> {
+    let exported: Vec<_> = lib.split("\npub use ").skip(1).flat_map(|it| paths(it).0).collect();
+    let starts = ["crate::", "super::"].into_iter().flat_map(|start| code.match_indices(start));
+    let absolute = |path: Vec<&'t str>| match path.iter().take_while(|name| **name == "super").count() {
+        0 => {
+            let is_it = |it: &&Vec<&str>| it.iter().rfind(|name| **name != "self") == Some(&path[1]);
+            exported.iter().find(is_it).cloned().unwrap_or_else(|| path[1..].to_vec())
+        }
+        up => [&module[..module.len() - up], &path[up..]].concat(),
+    };
+    starts
+        .filter(|(at, _)| !code[..*at].ends_with([':', '$']))
+        .flat_map(|(at, _)| paths(&code[at..]).0)
+        .map(absolute)
+        .collect()
+}
+
+/// The imports of a module that do not point down these layers, which are those of the module `parent`.
+fn upward(rows: &[&str], parent: &[&str], module: &[&str], text: &str, lib: &str) -> Vec<String> {
+    let row = |name: &str| rows.iter().position(|row| row.split(' ').any(|it| it == name));
+    let own = module[parent.len()];
+    let own_row = row(own).unwrap_or_else(|| panic!("give {own} a row in LAYERS"));
+    let is_upward = |path: &Vec<&str>| {
+        let other = path.strip_prefix(parent).and_then(<[_]>::first).filter(|other| **other != own);
+        other.and_then(|other| row(other)).is_some_and(|row| row <= own_row)
+    };
+    let code = code(text);
+    let found = imports(module, &code, lib).into_iter().filter(is_upward);
+    found.map(|path| format!("{} imports {}", module.join("::"), path.join("::"))).collect()
+}
+
+#[test]
+fn no_import_points_upward() {
+    let mut faults = Vec::new();
+    for (folder, rows) in LAYERS {
+        let parent: Vec<&str> = folder.split('/').collect();
+        let lib = std::fs::read_to_string(root().join(parent[0]).join("src/lib.rs")).expect("a library");
+        for (path, text) in files(folder, "rs") {
+            let path = path.with_extension("");
+            let module: Vec<&str> = path.iter().skip(2).filter_map(|name| name.to_str()).collect();
+            if !matches!(module[..], ["lib" | "main"]) {
+                faults.extend(upward(rows, &parent[2..], &module, &text, &lib));
+            }
+        }
+    }
+    assert!(faults.is_empty(), "{faults:#?}");
+}
+
+#[test]
+fn an_upward_import_is_found_in_every_form() {
+    let found =
+        |text| upward(&["top", "side own", "low"], &[], &["own", "file"], text, "\npub use top::{Thing};").len();
+    let upward = [
+        "use crate::top::Thing;",
+        "use crate::{low::A,\n side};",
+        "use super::super::top;",
+        "use crate::Thing;",
+        "fn f() { crate::top::g() }",
+    ];
+    assert_eq!(upward.map(found), [1; 5]);
+    assert_eq!(
+        ["use crate::low::A;", "use super::top;", "// crate::top", "pub use crate::top::Thing;"].map(found),
+        [0; 4]
+    );
+}
+
+/// Rustdoc and editors show the first sentence of a comment alone, so it has to name what it describes.
+#[test]
+fn a_doc_comment_opens_with_its_subject() {
+    let mut faults = Vec::new();
+    for (path, text) in ["causal/src", "crdt/src", "replica/src", "server/src"].iter().flat_map(|it| files(it, "rs")) {
+        let lines: Vec<&str> = text.lines().map(str::trim).collect();
+        let is_doc = |line: &&str| line.starts_with("///") || line.starts_with("//!");
+        for at in (0..lines.len()).filter(|at| is_doc(&lines[*at]) && (*at == 0 || !is_doc(&lines[at - 1]))) {
+            let item = lines[at..].iter().find(|line| !is_doc(line) && !line.starts_with('#'));
+            let is_shown = lines[at].starts_with("//!") || item.is_some_and(|item| item.starts_with("pub "));
+            let openings = ["The same ", "The same,", "The same.", "What ", "Who ", "Whom ", "Whoever "];
+            if is_shown && openings.iter().any(|opening| lines[at][3..].trim_start().starts_with(opening)) {
+                faults.push(format!("{}:{}: {}", path.display(), at + 1, lines[at]));
+            }
+        }
+        let tests = text.find("#[cfg(test)]\nmod tests {").unwrap_or(text.len());
+        faults.extend(
+            text[..tests].contains("The story").then(|| format!("{}: a story belongs in a test", path.display())),
+        );
+    }
+    assert!(faults.is_empty(), "{faults:#?}");
+}
+
+#[test]
+fn every_link_in_the_docs_leads_somewhere() {
+    let anchor = |heading: &str| {
+        let heading = heading.trim_start_matches('#').trim().to_lowercase().replace(' ', "-");
+        heading.replace(|c: char| !c.is_alphanumeric() && c != '-' && c != '_', "")
+    };
+    let mut faults = Vec::new();
+    for (path, text) in files("", "md") {
+        let prose: String = text.split("```").step_by(2).collect();
+        let links = prose.split("](").skip(1).filter_map(|it| it.split(')').next());
+        for link in links.filter(|link| !link.contains("://") && !link.contains("::")) {
+            let (file, heading) = link.split_once('#').unwrap_or((link, ""));
+            let target = if file.is_empty() { root().join(&path) } else { root().join(&path).with_file_name(file) };
+            let has_heading = |text: String| text.lines().any(|line| line.starts_with('#') && anchor(line) == heading);
+            if !target.exists() || !(heading.is_empty() || std::fs::read_to_string(&target).is_ok_and(has_heading)) {
+                faults.push(format!("{}: {link}", path.display()));
+            }
+        }
+    }
+    assert!(faults.is_empty(), "{faults:#?}");
+}
