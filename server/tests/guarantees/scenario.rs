@@ -8,6 +8,8 @@
 
 use std::collections::BTreeMap;
 
+use replica::{CellKind, Place};
+
 use crate::cluster::{Batch, Cluster, GRACE_MS};
 use crate::spec::{History, Moment, Side};
 
@@ -181,7 +183,10 @@ impl Run {
             let mut keys: Vec<_> = changes.iter().filter_map(|change| change.place.key()).collect();
             keys.dedup();
             for key in keys.into_iter().map(String::from_utf8_lossy) {
-                if !self.side(node, wall_ms, &changes).sweep(&key, until_ms, owners == 3) {
+                let mut of_key = changes.iter().filter(|change| change.place.key() == Some(key.as_bytes()));
+                let is_of_ttls = |place: &Place| matches!(place, Place::Cell(_, id) if id.kind == CellKind::Deadline);
+                let only_forgets = of_key.all(|change| is_of_ttls(&change.place) && change.entry.is_none());
+                if !self.side(node, wall_ms, &changes).sweep(&key, until_ms, owners == 3, only_forgets) {
                     return Err((Vec::new(), vec![format!("{key} was removed too early")]));
                 }
             }

@@ -208,16 +208,18 @@ impl Side<'_> {
     }
 
     /// A node has removed what expired first of a key. Was that due by `until_ms`?
-    pub fn sweep(&mut self, key: &str, until_ms: u64, all_were_heard: bool) -> bool {
+    pub fn sweep(&mut self, key: &str, until_ms: u64, all_were_heard: bool, only_forgets: bool) -> bool {
         let live = self.live(key);
         let memories: Vec<_> = live.iter().filter(|fact| matches!(fact.what, What::Expired(_))).cloned().collect();
         let remembered_ms = memories.iter().map(|fact| fact.at >> 16).max();
-        let Some(due_ms) = value_ttls(&live).chain([key_ttl(&live), remembered_ms]).flatten().min() else {
-            return false;
+        let due_ms = value_ttls(&live).chain([key_ttl(&live), remembered_ms]).flatten().min();
+        let Some(due_ms) = due_ms.filter(|due_ms| *due_ms <= until_ms) else {
+            // A node that removes a whole key writes its memory of an expiry again, which can outlast the original.
+            return only_forgets && memories.is_empty();
         };
         self.moment.wall_ms = due_ms;
         self.expire(key, !all_were_heard);
         self.replace(memories.into_iter().filter(|_| remembered_ms <= Some(due_ms)));
-        due_ms <= until_ms
+        true
     }
 }
