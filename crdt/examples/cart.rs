@@ -1,7 +1,7 @@
-//! Dynamo's shopping cart: two devices, a partition, and no item that comes back.
+//! Dynamo's shopping cart: two devices and a netsplit, after which no deleted item reappears.
 //!
-//! With versions that are merged by the client (DeCandia et al. 2007, section 4.4) "add to cart" is never lost, but
-//! deleted items can resurface. Here a removal takes back what it has seen, and nothing else.
+//! When the client merges versions (DeCandia et al. 2007, section 4.4), "add to cart" is never lost, but deleted items
+//! can resurface. Here a removal undoes exactly the additions it has seen.
 
 use causal::Minter;
 use crdt::{AwMap, Counter, Error, Replica};

@@ -1,4 +1,4 @@
-//! Two shops sell the same stock without asking each other, and never sell what is not there.
+//! Two shops sell from one stock without coordination, and a bounded counter stops them from overselling.
 
 use crdt::{BoundedCounter, Error, Owner};
 

@@ -1,7 +1,7 @@
-//! A trip planned on two devices without a network: a document of maps, sets, counters and text, kept in files.
+//! A trip planned on two offline devices: a document of maps, sets, counters and text, kept in files.
 //!
-//! Each device has its file; it is written after each edit and read at each start. When they meet, one sends what it
-//! has seen, and the other what is missing, nothing else.
+//! Each device writes its file after every edit and reads it at startup. To synchronize, one device sends a digest and
+//! the other replies with only the missing changes.
 
 use std::error::Error;
 use std::fs;
@@ -19,8 +19,8 @@ struct Device {
 }
 
 impl Device {
-    /// Starts from its file, if there is one. A name for each start: what an earlier one wrote and did not store is its
-    /// own.
+    /// Loads the device's file, if any. Each start uses a new actor, so it cannot reuse the dots of edits that were
+    /// lost.
     fn start(folder: &Path, device: &str, start: u32) -> Outcome<Self> {
         let file = folder.join(device);
         let state = if file.exists() { State::from_bytes(&fs::read(&file)?)? } else { State::new() };
@@ -29,7 +29,7 @@ impl Device {
     }
 
     fn edit(&mut self, change: impl FnOnce(&mut Edit<'_, Trip>) -> Result<(), crdt::Error<String>>) -> Outcome<()> {
-        let _ = self.trip.edit(change)?; // not sent: nobody is there
+        let _ = self.trip.edit(change)?; // not sent: the device is offline
         self.store()
     }
 
@@ -39,12 +39,12 @@ impl Device {
         Ok(fs::rename(new, &self.file)?)
     }
 
-    /// What it has seen, as bytes.
+    /// Returns the encoded digest of this device's state.
     fn digest(&self) -> Vec<u8> {
         self.trip.state().digest().to_bytes()
     }
 
-    /// What somebody with this digest lacks, as bytes.
+    /// Returns the encoded delta that the sender of `digest` lacks.
     fn answer(&self, digest: &[u8]) -> Outcome<Vec<u8>> {
         Ok(self.trip.state().diff(&Digest::from_bytes(digest)?).to_bytes())
     }
@@ -89,7 +89,7 @@ fn main() -> Outcome<()> {
     let mut laptop = Device::start(&folder, "laptop", 1)?;
     laptop.take_in(&phone.answer(&laptop.digest())?)?;
 
-    // Both are offline from here on, and the phone is switched off and on.
+    // Both devices are offline from here on, and the phone restarts.
     phone.edit(|trip| trip.map().at("where").register().write("Porto".into()))?;
     drop(phone);
     let mut phone = Device::start(&folder, "phone", 2)?;

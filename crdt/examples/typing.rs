@@ -1,15 +1,15 @@
-//! Two processes, one text.
+//! Collaborative editing of one text by two processes.
 //!
 //! ```console
 //! $ cargo run -p crdt --example typing -- listen 127.0.0.1:7171 ann
 //! $ cargo run -p crdt --example typing -- connect 127.0.0.1:7171 bob      # in another terminal
 //! ```
 //!
-//! Then, in either: `insert 0 Hello`, `remove 0..2`, `show`, `offline`, `online`, `quit`. Without arguments it starts
-//! both processes itself and has them type at the same spot at the same time.
+//! Each process accepts `insert 0 Hello`, `remove 0..2`, `show`, `offline`, `online` and `quit`. Without arguments, the
+//! example starts both processes and has them type concurrently at the same position.
 //!
-//! What goes over the socket are frames: the length in four bytes, big endian, then the bytes of a delta: one edit,
-//! or everything. Whoever comes online sends all it has; deltas that came before do no harm.
+//! Each frame on the socket is a four-byte big-endian length and an encoded delta. A delta holds one edit, or the whole
+//! state when a process comes online. Receiving a change twice is harmless.
 
 use std::error::Error;
 use std::io::{BufRead, BufReader, Read, Write};
@@ -66,7 +66,7 @@ fn range(text: &str) -> Option<std::ops::Range<usize>> {
     Some(from.parse().ok()?..to.parse().ok()?)
 }
 
-/// One of the two processes.
+/// Runs one of the two editors.
 fn edit(name: &str, mut socket: TcpStream) -> Outcome<()> {
     let (sender, news) = channel();
     let (from_socket, from_keyboard) = (socket.try_clone()?, sender.clone());
@@ -117,7 +117,7 @@ fn edit(name: &str, mut socket: TcpStream) -> Outcome<()> {
     Ok(())
 }
 
-/// The other end of a process that was started here.
+/// A child editor process, driven through its standard input and output.
 struct Editor {
     process: Child,
     keyboard: ChildStdin,
@@ -128,8 +128,8 @@ impl Editor {
     fn start(arguments: &[&str]) -> Outcome<Self> {
         let mut command = Command::new(std::env::current_exe()?);
         let mut process = command.args(arguments).stdin(Stdio::piped()).stdout(Stdio::piped()).spawn()?;
-        let keyboard = process.stdin.take().ok_or("it has no input")?;
-        let screen = BufReader::new(process.stdout.take().ok_or("it has no output")?);
+        let keyboard = process.stdin.take().ok_or("the child has no stdin")?;
+        let screen = BufReader::new(process.stdout.take().ok_or("the child has no stdout")?);
         Ok(Self { process, keyboard, screen })
     }
 
@@ -139,13 +139,13 @@ impl Editor {
         Ok(line.trim_end().to_owned())
     }
 
-    /// Types a line; what the process shows then.
+    /// Types a line and returns the editor's reply.
     fn types(&mut self, line: &str) -> Outcome<String> {
         writeln!(self.keyboard, "{line}")?;
         self.read()
     }
 
-    /// Waits until the text is this.
+    /// Waits until the editor shows `text`.
     fn waits_for(&mut self, text: &str) -> Outcome<String> {
         let until = Instant::now() + Duration::from_secs(20);
         loop {
@@ -163,7 +163,7 @@ impl Editor {
 
 fn demonstrate() -> Outcome<()> {
     let mut ann = Editor::start(&["listen", "127.0.0.1:0", "ann"])?;
-    let address = ann.read()?.rsplit(' ').next().ok_or("it says no address")?.to_owned();
+    let address = ann.read()?.rsplit(' ').next().ok_or("the child printed no address")?.to_owned();
     let mut bob = Editor::start(&["connect", &address, "bob"])?;
 
     println!("{}", ann.types("insert 0 The fox jumps.")?);

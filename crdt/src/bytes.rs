@@ -1,17 +1,18 @@
-//! Bytes: one form for each state, for disks and for wires.
+//! The canonical binary encoding of states, deltas and digests, for storage and for the network.
 //!
 //! ```text
 //! header:1 = version << 4 | kind        version 1; kinds: 3 state, 4 delta, 5 lattice, 6 digest
-//! type:3                                of which type: a hash of its name, "set(u64)"
-//! counted context                       states and deltas: what was seen (causal's canonical bytes)
-//! actors:varint, actor ..               those that are named and not in the context, by first use
+//! type:3                                the type: a hash of its name, such as "aw-set(u64:)"
+//! counted context                       states and deltas: the context (causal's canonical bytes)
+//! actors:varint, actor ..               actors used but not in the context, by first use
 //! store                                 the type's own, by its fields
 //! ```
 //!
-//! Dots are written as the number of their actor and the difference to the last counter of it, keys as the difference
-//! to the key before, so that an element of a set of consecutive integers takes three bytes. Equal states have equal
-//! bytes, and whoever reads refuses any other form: what was read is written again and compared. FORMAT.md draws what
-//! travels.
+//! A dot is written as its actor's number and the difference from that actor's last counter. A key is written as the
+//! difference from the previous key. An element of a set of consecutive integers thus takes three bytes.
+//!
+//! Equal states have equal bytes. The decoder rejects any other form, by encoding its result again and comparing.
+//! FORMAT.md specifies the format.
 
 pub(crate) mod item;
 pub(crate) mod lattice;
@@ -34,90 +35,90 @@ const STATE: u8 = 3;
 const DELTA: u8 = 4;
 const LATTICE: u8 = 5;
 const DIGEST: u8 = 6;
-/// A place of an object in records: without a header, which its context has.
+/// The kind of stored records. Only the context record has a header.
 const RECORD: u8 = 7;
 
-/// Which places are asked for.
+/// Selects the places that [`StoreBytes::unload`] visits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Wanted {
-    /// All that are there; of a tree, its head and the nodes that are not as their records say.
+    /// All places in memory. For a tree: its head, and the nodes that differ from their records.
     Places,
-    /// Nodes of trees that were looked for, and have not been loaded.
+    /// Tree nodes that were needed but are not loaded.
     Missing,
 }
 
-/// What there is at a path.
+/// The contents of a path in a stored object.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Place {
-    /// Something: its record.
+    /// A place with live dots, and its record.
     Lives(Vec<u8>),
-    /// Nothing (any more).
+    /// A place with no live dots.
     Empty,
-    /// The head of a tree: its record, or nothing, and no nodes either. (In the delta of an edit: nothing, whatever is
-    /// there.) The paths of its nodes begin with this one.
+    /// The head record of a tree, or `None` if the tree is empty. Always `None` in an edit's delta. This path is a
+    /// prefix of the paths of the tree's nodes.
     Head(Option<Vec<u8>>),
-    /// In the delta of an edit: everything whose path begins with this one was asked for.
+    /// In an edit's delta: the edit needs every place with this path as a prefix.
     Listed,
-    /// A node of a tree that is not as its record says: what it is now, or that it is gone.
+    /// A changed tree node: its new record, or `None` if it was removed.
     Node(Option<Vec<u8>>),
-    /// A node of a tree that was looked for, and has not been loaded.
+    /// A tree node that was needed but is not loaded.
     Missing,
 }
 
-/// What is told of each place: its path, and what is there.
+/// A callback that receives the path and contents of each place.
 pub type Visit<'a> = dyn FnMut(&[u8], Place) + 'a;
 
-/// A dot store that has bytes. All types of this crate do, if what is in them does; for a struct of one's own:
-/// [`store_bytes!`](crate::store_bytes).
+/// A dot store with a binary encoding. This crate's dot stores implement it if their contents can be encoded. For your
+/// own struct, use [`store_bytes!`](crate::store_bytes).
 pub trait StoreBytes: DotStore<Actor: ActorBytes> {
-    /// May there be trees in it: places that are kept in several records, of which not all need be loaded?
+    /// Whether the store may contain trees: places that span several records and can be partly loaded.
     const HAS_TREES: bool;
 
-    /// Appends the name of the type: types with other bytes have another one. (What is in a [`Boxed`](crate::Boxed) is
-    /// not named: the type around it has to be.)
+    /// Appends the name of the type. Types with different encodings must have different names. The contents of a
+    /// [`Boxed`](crate::Boxed) are not named, so the enclosing type must be.
     fn name(out: &mut String);
 
-    /// Writes it.
+    /// Encodes the store.
     fn write(&self, to: &mut StoreWriter<Self::Actor>);
 
-    /// Reads it.
+    /// Decodes a store.
     ///
     /// # Errors
-    /// [`DecodeError`] if the bytes are not such a store's.
+    /// [`DecodeError`] if the bytes do not encode a store of this type.
     fn read(from: &mut StoreReader<'_, Self::Actor>) -> Result<Self, DecodeError>;
 
-    /// Visits places by their paths, which are in the order of the keys they are made of; none is the beginning of
-    /// another place's, but for trees.
+    /// Visits places with their paths. Paths sort like the keys they are made of. Except in trees, no path is a prefix
+    /// of another.
     fn unload(&self, wanted: Wanted, path: &mut Vec<u8>, visit: &mut Visit<'_>);
 
-    /// Takes in the record of a place.
+    /// Loads a place from its record.
     ///
     /// # Errors
-    /// [`DecodeError`] if there is no such place, or the record is none.
+    /// [`DecodeError`] if the path or the record is invalid.
     fn load(&mut self, path: &mut Reader<'_>, record: &[u8]) -> Result<(), DecodeError>;
 }
 
-/// A payload that has bytes.
+/// A payload with a binary encoding.
 pub trait PayloadBytes<A>: Payload<A> {
     /// Appends the name of the payload's type.
     fn name(out: &mut String);
 
-    /// Writes it.
+    /// Encodes the payload.
     fn write(&self, to: &mut StoreWriter<A>);
 
-    /// Reads it.
+    /// Decodes a payload.
     ///
     /// # Errors
-    /// [`DecodeError`] if the bytes are not such a payload's.
+    /// [`DecodeError`] if the bytes do not encode a payload of this type.
     fn read(from: &mut StoreReader<'_, A>) -> Result<Self, DecodeError>;
 }
 
-/// Where a store is written to.
+/// The encoder that a store writes itself to.
 #[derive(Debug)]
 pub struct StoreWriter<A> {
     out: Vec<u8>,
     numbers: BTreeMap<A, u32>,
-    /// Named, and not in the context.
+    /// Actors that were written but are not in the context.
     others: Vec<A>,
     /// The last counter written, by actor.
     last: Vec<u64>,
@@ -130,28 +131,28 @@ impl<A: ActorBytes> StoreWriter<A> {
         Self { out: Vec::new(), last: vec![0; numbers.len()], numbers, others: Vec::new(), stamp: 0 }
     }
 
-    /// A byte.
+    /// Writes a byte.
     pub fn byte(&mut self, byte: u8) {
         self.out.push(byte);
     }
 
-    /// A number: one byte below 128.
+    /// Writes an unsigned varint. Values below 128 take one byte.
     pub fn varint(&mut self, number: u64) {
         item::put_varint(number, &mut self.out);
     }
 
-    /// A whole number: one byte from -64 to 63.
+    /// Writes a signed varint. Values from -64 to 63 take one byte.
     pub fn signed(&mut self, number: i64) {
         self.varint(item::zigzag(number));
     }
 
-    /// A clock reading: as the difference to the last one.
+    /// Writes a timestamp as the difference from the previous one.
     pub fn stamp(&mut self, at: Hlc) {
         self.signed(at.0.wrapping_sub(self.stamp) as i64);
         self.stamp = at.0;
     }
 
-    /// A key, element or value; `before`: the one before it, where they ascend.
+    /// Writes a key, element or value. In an ascending series, `before` is the previous item.
     pub fn item<T: ItemBytes>(&mut self, item: &T, before: Option<&T>) {
         item.write_item(before, &mut self.out);
     }
@@ -168,7 +169,7 @@ impl<A: ActorBytes> StoreWriter<A> {
         number
     }
 
-    /// An actor.
+    /// Writes an actor.
     pub fn actor(&mut self, actor: &A) {
         let number = self.number(actor);
         self.varint(number.into());
@@ -180,14 +181,14 @@ impl<A: ActorBytes> StoreWriter<A> {
         self.signed(counter.wrapping_sub(last) as i64);
     }
 
-    /// A dot.
+    /// Writes a dot.
     pub fn dot(&mut self, dot: &Dot<A>) {
         let number = self.number(&dot.actor);
         self.varint(number.into());
         self.counter(number, dot.counter);
     }
 
-    /// What `write` writes, as it stands alone.
+    /// Encodes the output of `write` as a self-contained record.
     pub(crate) fn record(write: impl FnOnce(&mut Self)) -> Vec<u8> {
         let mut writer = Self::new(&CausalContext::new());
         write(&mut writer);
@@ -212,7 +213,7 @@ impl<A: ActorBytes> StoreWriter<A> {
     }
 }
 
-/// Where a store is read from.
+/// The decoder that a store reads itself from.
 #[derive(Debug)]
 pub struct StoreReader<'a, A> {
     from: Reader<'a>,
@@ -220,7 +221,7 @@ pub struct StoreReader<'a, A> {
     actors: Vec<A>,
     last: Vec<u64>,
     stamp: u64,
-    /// What is read; a record: a place of a state, whose context is elsewhere.
+    /// The kind being read. A record is one place of a state whose context is stored separately.
     kind: u8,
     depth: u16,
 }
@@ -233,7 +234,7 @@ impl<'a, A: ActorBytes> StoreReader<'a, A> {
         Self::after_context(from, context, kind)
     }
 
-    /// Reads a place that stands alone.
+    /// Starts reading a self-contained record.
     pub(crate) fn record(record: &'a [u8]) -> Result<Self, DecodeError> {
         Self::after_context(Reader::new(record), CausalContext::new(), RECORD)
     }
@@ -247,49 +248,49 @@ impl<'a, A: ActorBytes> StoreReader<'a, A> {
         Ok(Self { from, context, actors, last, stamp: 0, kind, depth: 0 })
     }
 
-    /// The error that what was read last is refused for `reason`.
+    /// Returns an error that rejects the last value read for `reason`.
     #[must_use]
     pub fn refuse(&self, reason: Reason) -> DecodeError {
         self.from.refuse(reason)
     }
 
-    /// A byte.
+    /// Reads a byte.
     ///
     /// # Errors
-    /// [`DecodeError`] at the end.
+    /// [`DecodeError`] if the input has ended.
     pub fn byte(&mut self) -> Result<u8, DecodeError> {
         self.from.array().map(|[byte]| byte)
     }
 
-    /// A number.
+    /// Reads an unsigned varint.
     ///
     /// # Errors
-    /// [`DecodeError`] at the end.
+    /// [`DecodeError`] if the varint is truncated or invalid.
     pub fn varint(&mut self) -> Result<u64, DecodeError> {
         self.from.varint()
     }
 
-    /// A whole number.
+    /// Reads a signed varint.
     ///
     /// # Errors
-    /// [`DecodeError`] at the end.
+    /// [`DecodeError`] if the varint is truncated or invalid.
     pub fn signed(&mut self) -> Result<i64, DecodeError> {
         self.varint().map(item::unzigzag)
     }
 
-    /// A clock reading.
+    /// Reads a timestamp.
     ///
     /// # Errors
-    /// [`DecodeError`] at the end.
+    /// [`DecodeError`] if its varint is truncated or invalid.
     pub fn stamp(&mut self) -> Result<Hlc, DecodeError> {
         self.stamp = self.stamp.wrapping_add(self.signed()? as u64);
         Ok(Hlc(self.stamp))
     }
 
-    /// A key, element or value.
+    /// Reads a key, element or value.
     ///
     /// # Errors
-    /// [`DecodeError`] if the bytes are not such a one's.
+    /// [`DecodeError`] if the bytes do not encode an item of this type.
     pub fn item<T: ItemBytes>(&mut self, before: Option<&T>) -> Result<T, DecodeError> {
         T::read_item(before, &mut self.from)
     }
@@ -300,10 +301,10 @@ impl<'a, A: ActorBytes> StoreReader<'a, A> {
         number.ok_or(self.refuse(Reason::NotSeen))
     }
 
-    /// An actor.
+    /// Reads an actor.
     ///
     /// # Errors
-    /// [`DecodeError`] if it is none that was announced.
+    /// [`DecodeError`] if its number is not in the actor table.
     pub fn actor(&mut self) -> Result<A, DecodeError> {
         self.number().map(|number| self.actors[number].clone())
     }
@@ -317,21 +318,21 @@ impl<'a, A: ActorBytes> StoreReader<'a, A> {
         Ok(counter)
     }
 
-    /// A dot.
+    /// Reads a dot.
     ///
     /// # Errors
-    /// [`DecodeError`] if its actor was not announced, or its counter is none.
+    /// [`DecodeError`] if its actor is not in the actor table, or its counter is out of range.
     pub fn dot(&mut self) -> Result<Dot<A>, DecodeError> {
         let number = self.number()?;
         Ok(Dot { counter: self.counter(number)?, actor: self.actors[number].clone() })
     }
 
-    /// Is it a delta that is read?
+    /// Returns whether the input is a delta.
     pub(crate) fn is_delta(&self) -> bool {
         self.kind == DELTA
     }
 
-    /// Have all these counters of an actor been seen?
+    /// Returns whether the context holds all these counters of an actor.
     pub(crate) fn has_seen(&self, actor: &A, first: u64, last: u64) -> bool {
         if self.kind == RECORD {
             return true;
@@ -340,13 +341,13 @@ impl<'a, A: ActorBytes> StoreReader<'a, A> {
         runs.get(runs.partition_point(|run| run.last < first)).is_some_and(|run| run.first <= first && last <= run.last)
     }
 
-    /// The dot of something that is there: it has been seen.
+    /// Reads a live dot, which must be in the context.
     fn live_dot(&mut self, number: usize) -> Result<Dot<A>, DecodeError> {
         let dot = Dot { counter: self.counter(number)?, actor: self.actors[number].clone() };
         if self.kind == RECORD || self.context.contains(&dot) { Ok(dot) } else { Err(self.refuse(Reason::NotSeen)) }
     }
 
-    /// Reads what is one level deeper.
+    /// Runs `read` one nesting level deeper.
     pub(crate) fn deeper<R>(
         &mut self,
         read: impl FnOnce(&mut Self) -> Result<R, DecodeError>,
@@ -385,7 +386,7 @@ fn name_of<S: StoreBytes>() -> String {
     name
 }
 
-/// What is read, if writing it again gives the same bytes.
+/// Returns `value` if encoding it again gives the same bytes.
 fn canonical<T>(bytes: &[u8], value: T, write: impl FnOnce(&T) -> Vec<u8>) -> Result<T, DecodeError> {
     let again = write(&value);
     if again == bytes {
@@ -395,7 +396,7 @@ fn canonical<T>(bytes: &[u8], value: T, write: impl FnOnce(&T) -> Vec<u8>) -> Re
     Err(DecodeError { offset, reason: Reason::NotCanonical })
 }
 
-/// Reads what is at the end of a path.
+/// Decodes the record of a place whose path has been fully consumed.
 pub(crate) fn read_record<S: StoreBytes>(path: &Reader<'_>, record: &[u8]) -> Result<S, DecodeError> {
     if !path.rest().is_empty() {
         return Err(path.refuse(Reason::NotCanonical));
@@ -405,7 +406,7 @@ pub(crate) fn read_record<S: StoreBytes>(path: &Reader<'_>, record: &[u8]) -> Re
 }
 
 impl<S: StoreBytes> State<S> {
-    /// The canonical bytes: equal states, equal bytes. O(n).
+    /// Encodes the state canonically: equal states have equal bytes. O(n).
     ///
     /// ```
     /// use causal::Minter;
@@ -427,7 +428,7 @@ impl<S: StoreBytes> State<S> {
         writer.finish(STATE, &name_of::<S>(), self.context())
     }
 
-    /// The state with these bytes. Allocates in proportion to them, whatever they announce.
+    /// Decodes a state. Allocation is proportional to the input, whatever lengths it declares.
     ///
     /// # Errors
     /// [`DecodeError`] for anything but the canonical bytes of a state of this type.
@@ -439,7 +440,7 @@ impl<S: StoreBytes> State<S> {
 }
 
 impl<S: StoreBytes> Delta<S> {
-    /// The bytes, to be sent.
+    /// Encodes the delta.
     #[must_use]
     pub fn to_bytes(&self) -> Vec<u8> {
         let mut writer = StoreWriter::new(self.context());
@@ -448,7 +449,7 @@ impl<S: StoreBytes> Delta<S> {
         writer.finish(DELTA, &name_of::<S>(), self.context())
     }
 
-    /// The delta with these bytes. Allocates in proportion to them, whatever they announce.
+    /// Decodes a delta. Allocation is proportional to the input, whatever lengths it declares.
     ///
     /// # Errors
     /// [`DecodeError`] for anything but the bytes of a delta of this type.
@@ -461,7 +462,7 @@ impl<S: StoreBytes> Delta<S> {
 }
 
 impl<S: StoreBytes> Digest<S> {
-    /// The canonical bytes, to be sent.
+    /// Encodes the digest canonically.
     #[must_use]
     pub fn to_bytes(&self) -> Vec<u8> {
         let (context, live) = self.parts();
@@ -473,7 +474,7 @@ impl<S: StoreBytes> Digest<S> {
         out
     }
 
-    /// The digest with these bytes. Allocates in proportion to them, whatever they announce.
+    /// Decodes a digest. Allocation is proportional to the input, whatever lengths it declares.
     ///
     /// # Errors
     /// [`DecodeError`] for anything but the canonical bytes of a digest of this type.
@@ -491,13 +492,13 @@ pub(crate) fn records_header<S: StoreBytes>() -> Vec<u8> {
     header(RECORD, &name_of::<S>())
 }
 
-/// The same of a lattice.
+/// The header of the records of a lattice of this type.
 pub(crate) fn lattice_records_header<L: LatticeBytes>() -> Vec<u8> {
     header(RECORD, &L::name())
 }
 
-/// Gives a struct of dot stores bytes, field by field: the companion of [`dot_store!`](crate::dot_store). The name is
-/// part of the format: a type with other fields needs another one.
+/// Implements [`StoreBytes`] field by field for a struct that uses [`dot_store!`](crate::dot_store). The name is part
+/// of the format, so a type with different fields needs a different name.
 ///
 /// ```
 /// use causal::{Actor, ActorBytes, Minter};

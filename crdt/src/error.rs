@@ -1,22 +1,23 @@
-//! What can go wrong. Whatever it is, the state is as it was.
+//! The crate's error type. An operation that fails leaves the state unchanged.
 
 use std::fmt;
 
 use causal::{DecodeError, Dot, DoubleSpentDot, FarFuture, MintError};
 
-/// Why an edit or a merge was refused. Nothing was changed.
+/// The reason an edit or a merge was rejected. Nothing was changed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Error<A> {
-    /// One dot has two payloads: an actor is in use twice, or came back without its past.
+    /// One dot has two payloads: two replicas share an actor, or an actor restarted without its history.
     DoubleSpent(DoubleSpentDot<A>),
-    /// What arrived knows more of this replica's actor than the replica does: it was restored from a copy, lost its
-    /// tail or exists twice. [`Replica::renew`](crate::Replica::renew) gives it a new name.
+    /// Incoming data holds dots of this replica's actor that the replica has not minted. The replica was restored from
+    /// a copy, lost its latest writes, or shares its actor with another. [`Replica::renew`](crate::Replica::renew)
+    /// gives it a new actor.
     Amnesia {
-        /// Who has forgotten.
+        /// The affected actor.
         actor: A,
-        /// The greatest counter somebody has seen.
+        /// The actor's greatest counter in the incoming data.
         seen: u64,
-        /// The greatest counter the actor knows of.
+        /// The greatest counter that the actor knows it has minted.
         minted: u64,
     },
     /// The actor has used all its counters.
@@ -25,42 +26,42 @@ pub enum Error<A> {
     Lease(String),
     /// The records of a stored object could not be read or written, or are damaged.
     Records(String),
-    /// A stamp too far ahead of this replica's wall clock.
+    /// A timestamp is too far ahead of this replica's wall clock.
     FarFuture(FarFuture),
-    /// A number would leave its range.
+    /// A number would overflow.
     Overflow,
-    /// Boxes within boxes go no deeper than [`MAX_DEPTH`](crate::MAX_DEPTH).
+    /// An edit nests boxes deeper than [`MAX_DEPTH`](crate::MAX_DEPTH).
     TooDeep,
-    /// A place in a sequence that is not there.
+    /// An index is out of range for a sequence.
     OutOfRange {
-        /// Where.
+        /// The requested index.
         index: usize,
-        /// How many elements there are.
+        /// The length of the sequence.
         len: usize,
     },
-    /// Too few rights for what was asked of a bounded counter.
+    /// The actor holds too few rights for an operation on a bounded counter.
     Rights(Shortage<A>),
-    /// Bytes that were refused.
+    /// Bytes could not be decoded.
     Decode(DecodeError),
-    /// A token of another object or type, or without this seal.
+    /// The token belongs to another object or type, or was not sealed with this seal.
     ForeignToken,
-    /// A token that was changed on the way, or is of a newer release.
+    /// The token is damaged, too long, or from a newer release.
     #[cfg(feature = "token")]
     Token(causal::TokenError),
-    /// The reader of a token has seen more than this replica: it has to take that in first.
+    /// The token's client has seen writes that this replica lacks. Merge those first.
     Behind,
-    /// What the reader of a token has seen has moved on, and cannot be removed as it was then: read again.
+    /// The object has changed since the token was issued, and the edit cannot apply to what the client saw. Read again.
     Stale,
 }
 
-/// What is missing to decrement a bounded counter, and who has it.
+/// Details of a bounded counter operation that failed for lack of rights.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Shortage<A> {
-    /// How many rights were asked for.
+    /// The number of rights requested.
     pub wanted: u64,
-    /// How many this replica has.
+    /// The number of rights this replica holds.
     pub held: u64,
-    /// Who has rights, most first: ask them for a transfer.
+    /// The other actors that hold rights, largest holder first. Ask them for a transfer.
     pub holders: Vec<(A, u64)>,
 }
 
@@ -70,28 +71,28 @@ impl<A: fmt::Debug> fmt::Display for Error<A> {
             Error::DoubleSpent(dot) => dot.fmt(f),
             Error::Amnesia { actor, seen, minted } => write!(
                 f,
-                "{actor:?} knows of its dots up to {minted}, but somebody has seen {seen}: it was restored from a copy, lost its tail or exists twice; renew the replica"
+                "{actor:?} has minted dots up to {minted}, but dot {seen} exists: the replica was restored from a copy, lost its latest writes or shares its actor; renew the replica"
             ),
             Error::Exhausted(actor) => write!(f, "{actor:?} has used all its counters; renew the replica"),
-            Error::Lease(why) => write!(f, "no dot could be leased: {why}"),
-            Error::Records(why) => write!(f, "the stored records: {why}"),
+            Error::Lease(why) => write!(f, "cannot lease a dot: {why}"),
+            Error::Records(why) => write!(f, "storage error: {why}"),
             Error::FarFuture(why) => why.fmt(f),
-            Error::Overflow => write!(f, "the number would leave its range"),
-            Error::TooDeep => write!(f, "the place is more than {} levels deep", crate::MAX_DEPTH),
-            Error::OutOfRange { index, len } => write!(f, "index {index} is outside of a sequence of {len}"),
+            Error::Overflow => write!(f, "the number would overflow"),
+            Error::TooDeep => write!(f, "the edit nests more than {} levels deep", crate::MAX_DEPTH),
+            Error::OutOfRange { index, len } => write!(f, "index {index} is out of range for length {len}"),
             Error::Rights(Shortage { wanted, held, holders }) => {
                 write!(f, "{wanted} rights are needed and {held} are here: {} are missing", wanted - held)?;
                 match holders.first() {
                     Some((actor, rights)) => write!(f, "; ask {actor:?}, who has {rights}"),
-                    None => write!(f, ", and nobody else has any"),
+                    None => write!(f, ", and no other actor has any"),
                 }
             }
-            Error::Decode(why) => write!(f, "the bytes were refused {why}"),
-            Error::ForeignToken => write!(f, "the token was read from another object or type, or was not sealed here"),
+            Error::Decode(why) => write!(f, "cannot decode {why}"),
+            Error::ForeignToken => write!(f, "the token belongs to another object or type, or has a different seal"),
             #[cfg(feature = "token")]
-            Error::Token(why) => write!(f, "the token was refused: {why}"),
-            Error::Behind => write!(f, "the token's reader has seen more than this replica: merge that first"),
-            Error::Stale => write!(f, "what the token's reader has seen has changed since: read again"),
+            Error::Token(why) => write!(f, "invalid token: {why}"),
+            Error::Behind => write!(f, "the client has seen writes that this replica lacks; merge them first"),
+            Error::Stale => write!(f, "the object has changed since the token was issued; read it again"),
         }
     }
 }
@@ -121,7 +122,7 @@ impl<A> From<DecodeError> for Error<A> {
 }
 
 impl<A> Error<A> {
-    /// The dot with two payloads, if that is what is wrong.
+    /// Returns the dot with two payloads, if this is [`Error::DoubleSpent`].
     #[must_use]
     pub fn double_spent(&self) -> Option<&Dot<A>> {
         match self {
@@ -131,5 +132,5 @@ impl<A> Error<A> {
     }
 }
 
-/// How deep types that contain themselves may be nested, in memory as well: see [`Boxed`](crate::Boxed).
+/// The maximum nesting depth of recursive types, both encoded and in memory. See [`Boxed`](crate::Boxed).
 pub const MAX_DEPTH: u16 = 100;

@@ -1,4 +1,4 @@
-//! What every type is built on: dot stores, the state with its causal context, and edits.
+//! The foundation of every type: dot stores, the state with its causal context, and edits.
 
 pub(crate) mod edit;
 pub(crate) mod lattice;

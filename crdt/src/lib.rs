@@ -1,13 +1,13 @@
-//! Data types that merge: dots with payloads, and a way to read them.
+//! Delta-state CRDTs: registers, flags, counters, sets, maps, documents, logs, sequences and text.
 //!
-//! Every type but the plain lattices is a *dot store* (which dots live where) under one context (everything ever seen),
-//! merged by one rule: a dot stays if both have it, or if the side that lacks it has never seen it
-//! ([`causal::DotFun::join`]). Types differ in their operations (which dots to replace, which to add) and readings (how
-//! live dots become a value).
+//! Every type except the plain lattices is a *dot store*, a structure of live dots with payloads, under one causal
+//! context that holds every dot seen. All share one merge rule: a dot survives if both sides have it, or if the side
+//! that lacks it has never seen it ([`causal::DotFun::join`]). Types differ in which dots their operations add and
+//! replace, and in how they read live dots as a value. A *place* is one position in an object, such as the value under
+//! a key or a field of a struct.
 //!
-//! Two forms share this code: an object in memory, which a [`Replica`] edits, and one that is kept place by place in
-//! records ([`Stored`], [`StoredLattice`]). The nodes of a cluster keep cells of one kind for all types ([`Entry`]),
-//! which [`reading`] interprets.
+//! A [`Replica`] edits an object in memory. [`Stored`] and [`StoredLattice`] run the same code on an object in ordered
+//! storage. The nodes of a cluster store every type as cells of one payload, [`Entry`], which [`reading`] interprets.
 //!
 //! ```
 //! use causal::Minter;
@@ -23,24 +23,41 @@
 //! # Ok::<(), crdt::Error<&str>>(())
 //! ```
 //!
-//! | type | rule under concurrency |
+//! # Types
+//!
+//! | Type | Rule for concurrent updates |
 //! |---|---|
-//! | [`MvRegister`] | all writes that no other has seen: the siblings |
-//! | [`LwwRegister`] | greatest hybrid clock, then actor |
-//! | [`MaxRegister`], [`MinRegister`] | greatest, smallest |
-//! | [`EwFlag`], [`DwFlag`] | enable wins, disable wins |
-//! | [`AwSet`], [`RwSet`], [`LwwSet`] | add wins, remove wins, later clock wins |
-//! | [`GCounter`], [`PnCounter`], [`GSet`] | sum for each actor, union; not resettable, not in maps |
-//! | [`BoundedCounter`] | never below zero: who takes away needs rights, which can be handed over |
-//! | [`Counter`] | the increments that no visible reset has seen, exactly |
+//! | [`MvRegister`] | keeps all concurrent writes as siblings |
+//! | [`LwwRegister`] | greatest hybrid clock wins, then greatest actor |
+//! | [`MaxRegister`], [`MinRegister`] | greatest value wins; smallest value wins |
+//! | [`EwFlag`], [`DwFlag`] | enable wins; disable wins |
+//! | [`AwSet`], [`RwSet`], [`LwwSet`] | add wins; remove wins; later timestamp wins |
+//! | [`GCounter`], [`PnCounter`], [`GSet`] | sum of per-actor totals, or union; cannot be reset or nested in maps |
+//! | [`BoundedCounter`] | never below zero: a decrement spends rights, which actors can transfer |
+//! | [`Counter`] | exact sum of the increments that no visible reset has seen |
 //! | [`Hll`] | union |
-//! | [`ZSet`] | each score a [`Num`]; rank in O(log n) |
-//! | [`Num`] | the value set last, and the increments it has not seen |
-//! | [`AwMap`] of any of these, any depth | removal resets what it has seen; concurrent updates keep only their own effect |
-//! | [`Document`] | a map's value whose type is decided by who writes to it |
-//! | [`Log`] | ordered by clock and actor; a cursor misses nothing |
-//! | [`Seq`], [`Text`] | between what stood there; concurrent runs do not interleave |
-//! | [`Expiring`] | longest deadline, none beats all |
+//! | [`ZSet`] | each score is a [`Num`]; rank in O(log n) |
+//! | [`Num`] | the last value set, plus the increments it has not seen |
+//! | [`AwMap`], nested to any depth | removal resets what it has seen; concurrent updates keep only their own effect |
+//! | [`Document`] | dynamically typed; concurrent writes of different types are all kept |
+//! | [`Log`] | ordered by clock, then actor; a cursor misses no entry |
+//! | [`Seq`], [`Text`] | an element stays between its neighbours; concurrent runs do not interleave |
+//! | [`Expiring`] | latest expiry time wins; no expiry wins over all |
+//!
+//! # Layers
+//!
+//! The source has these layers, from the bottom up. Their public items are exported at the crate root, except those of
+//! `laws` and of [`rules`].
+//!
+//! | Layer | Contents |
+//! |---|---|
+//! | `cell` | the entries that a cluster node stores under dots, and the rules for reading them |
+//! | `kernel` | dot stores, states, deltas, edits and replicas |
+//! | `bytes` | the canonical binary encoding |
+//! | `sequence` | sequences and text, and the rope that indexes them |
+//! | `stored` | objects in ordered storage, one record per place |
+//! | `types` | registers, flags, counters, sets, maps, logs and documents |
+//! | `laws` | a property-testing harness for these types and your own (feature `laws`) |
 #![forbid(unsafe_code)]
 
 #[cfg(all(doctest, feature = "laws", feature = "token"))]

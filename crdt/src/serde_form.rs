@@ -1,4 +1,5 @@
-//! serde: states and deltas are their canonical bytes, in readable formats as base64url text.
+//! Serde support. States, deltas and lattices serialize as their canonical bytes, or as base64url text in
+//! human-readable formats.
 
 use std::fmt;
 use std::marker::PhantomData;

@@ -1,4 +1,4 @@
-//! A sorted map that mostly has one entry: it needs no memory of its own until there are two.
+//! A sorted map that does not allocate until it has two entries.
 
 use std::borrow::Borrow;
 use std::collections::BTreeMap;
@@ -46,7 +46,7 @@ impl<K: Ord, V> SmallMap<K, V> {
         let (one, many) = match self {
             SmallMap::None => (None, None),
             SmallMap::One(key, value) => (keys.contains(key).then_some((key, value)), None),
-            SmallMap::Many(_) if is_empty_range(&keys) => (None, None), // of which the map would panic
+            SmallMap::Many(_) if is_empty_range(&keys) => (None, None), // `BTreeMap::range` would panic
             SmallMap::Many(entries) => (None, Some(entries.range(keys))),
         };
         one.into_iter().chain(many.into_iter().flatten())
@@ -63,7 +63,7 @@ impl<K: Ord, V> SmallMap<K, V> {
         }
     }
 
-    /// Changes what is under a key, which may be nothing; then it stays if `change` says so.
+    /// Applies `change` to the value under a key, or to a default value. Keeps the entry if `change` returns true.
     pub(crate) fn update(&mut self, key: &K, change: impl FnOnce(&mut V) -> bool)
     where
         K: Clone,
@@ -91,7 +91,7 @@ impl<K: Ord, V> SmallMap<K, V> {
         }
     }
 
-    /// What is under a key, made if there is nothing.
+    /// Returns the value under a key, inserting a default if needed.
     pub(crate) fn get_or_default(&mut self, key: K) -> &mut V
     where
         K: Clone,
@@ -107,7 +107,7 @@ impl<K: Ord, V> SmallMap<K, V> {
         }
     }
 
-    /// Keeps the entries that `keep` wants.
+    /// Keeps the entries for which `keep` returns true.
     pub(crate) fn retain(&mut self, mut keep: impl FnMut(&K, &mut V) -> bool) {
         match self {
             SmallMap::None => {}
@@ -189,7 +189,7 @@ fn is_empty_range<K: Ord>(keys: &impl RangeBounds<K>) -> bool {
     }
 }
 
-/// However many they are, what counts is what they are.
+/// Compares the entries, whichever variant holds them.
 impl<K: PartialEq, V: PartialEq> PartialEq for SmallMap<K, V> {
     fn eq(&self, other: &Self) -> bool {
         self.iter().eq(other.iter())

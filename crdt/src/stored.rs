@@ -1,21 +1,21 @@
-//! Objects that are kept place by place in ordered storage, and never whole in memory.
+//! Objects kept in ordered storage, one record per place, so that an edit does not load the whole object.
 //!
-//! The same types, edits and merges as in memory ([`Replica`]): what an edit or a delta touches is loaded, changed by
-//! the same code, and written back, in one batch with the context. So an element added to a set of a million costs one
+//! Types, edits and merges are those of [`Replica`]. The places that an edit or a delta touches are loaded, changed by
+//! the same code, and written back in one batch with the context. Adding an element to a set of a million costs one
 //! look-up and two small records.
 //!
 //! ```text
-//! name 'c'                      version, kind 7 and type (4 bytes, as in all bytes); the greatest clock reading given
-//!                               out or seen (8 bytes, big endian); the context
-//! name 'p' path                 a place: its live dots with what they say; paths are ordered as the keys in them are
-//! name 'p' path more            of a sequence, a text, the order of a sorted set: the nodes of a tree
+//! name 'c'                      version, kind 7 and type (the usual 4-byte header); the greatest timestamp issued
+//!                               or seen (8 bytes, big endian); the context
+//! name 'p' path                 a place: its live dots and their payloads; paths sort like the keys in them
+//! name 'p' path more            a tree node of a sequence, a text, or the order of a sorted set
 //! ```
 //!
-//! The name of an object is written as a key is, so that none is the beginning of another.
+//! An object's name is encoded as a key, so that no name is a prefix of another.
 //!
-//! Which places an edit will touch is not known before it has run. So it runs, on what is loaded; if it has touched
-//! what was not, that is loaded, and it runs again, until there is nothing new. What it changes in trees is tried out
-//! in the same way, on a copy of what is loaded of them. Nothing is written before.
+//! The places that an edit touches are known only after it has run. So the edit runs on the loaded records, any others
+//! that it touched are loaded, and it runs again, until it needs no more. Changes to trees are tried in the same way on
+//! a copy of their loaded nodes. Nothing is written before that.
 
 pub(crate) mod lattice;
 
@@ -30,32 +30,32 @@ use crate::{Delta, Edit, Error, KeyBytes, Place, Replica, State, StoreBytes, Sto
 
 /// Ordered storage of small records.
 pub trait Records {
-    /// Why it failed.
+    /// The storage's error type.
     type Error: fmt::Display;
 
-    /// The record under a key.
+    /// Returns the record under a key.
     ///
     /// # Errors
     /// If it cannot be read.
     fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, Self::Error>;
 
-    /// Visits the records whose keys begin with `prefix`, ascending, as long as `visit` wants more.
+    /// Visits the records whose keys begin with `prefix`, ascending, until `visit` returns false.
     ///
     /// # Errors
     /// If they cannot be read.
     fn scan(&self, prefix: &[u8], visit: &mut dyn FnMut(&[u8], &[u8]) -> bool) -> Result<(), Self::Error>;
 
-    /// Writes and removes records: all of them or none, also if the power goes.
+    /// Writes and removes records atomically, even across a power failure.
     ///
     /// # Errors
-    /// If that may not have happened.
+    /// If the batch may not have been written.
     fn write(&mut self, batch: Batch) -> Result<(), Self::Error>;
 }
 
-/// Records to be written, or to be removed: key and record.
+/// A list of keys, each with the record to write or `None` to remove it.
 pub type Batch = Vec<(Vec<u8>, Option<Vec<u8>>)>;
 
-/// Records in memory: for tests, and for what need not last.
+/// In-memory records, for tests and for data that need not persist.
 impl Records for BTreeMap<Vec<u8>, Vec<u8>> {
     type Error = Infallible;
 
@@ -80,8 +80,8 @@ impl Records for BTreeMap<Vec<u8>, Vec<u8>> {
     }
 }
 
-/// A replica of an object that is kept in records: one for each place, and trees of them for sequences, texts and the
-/// order of sorted sets.
+/// A replica of an object in ordered storage. Each place is a record. Sequences, texts and the order of sorted sets are
+/// trees of records.
 ///
 /// ```
 /// use std::collections::BTreeMap;
@@ -95,7 +95,7 @@ impl Records for BTreeMap<Vec<u8>, Vec<u8>> {
 /// # Ok::<(), crdt::Error<u64>>(())
 /// ```
 pub struct Stored<S: StoreBytes, R> {
-    /// Its context is whole; of its places only those are here that are being worked on.
+    /// Holds the whole context, but only the places that the current operation needs.
     replica: Replica<S>,
     records: R,
     prefix: Vec<u8>,
@@ -103,10 +103,10 @@ pub struct Stored<S: StoreBytes, R> {
 }
 
 impl<S: StoreBytes<Actor: Send + 'static>, R: Records> Stored<S, R> {
-    /// Goes on with the object that is in `records` under `name`, or begins it.
+    /// Opens the object stored in `records` under `name`, or starts an empty one.
     ///
     /// # Errors
-    /// [`Error::Records`]; [`Error::Amnesia`] if the records know of dots the minter has not given out.
+    /// [`Error::Records`], or [`Error::Amnesia`] if the records hold dots that the minter has not minted.
     pub fn open<L: Lease<S::Actor, Error: fmt::Display> + Send + 'static>(
         records: R,
         name: &[u8],
@@ -120,8 +120,8 @@ impl<S: StoreBytes<Actor: Send + 'static>, R: Records> Stored<S, R> {
             None => (Hlc(0), CausalContext::new()),
             Some(record) => {
                 let rest = record.strip_prefix(header.as_slice());
-                let rest = rest.ok_or(failed("they are of another type or release"))?;
-                let (clock, context) = rest.split_first_chunk().ok_or(failed("the context is cut off"))?;
+                let rest = rest.ok_or(failed("the records belong to another type or release"))?;
+                let (clock, context) = rest.split_first_chunk().ok_or(failed("the context record is truncated"))?;
                 (Hlc(u64::from_be_bytes(*clock)), CausalContext::from_bytes(context).map_err(failed)?)
             }
         };
@@ -131,9 +131,9 @@ impl<S: StoreBytes<Actor: Send + 'static>, R: Records> Stored<S, R> {
     }
 }
 
-const NOT_THERE: &str = "one of a tree is not there";
+const NOT_THERE: &str = "a tree node's record is missing";
 
-/// Nothing is missing.
+/// Fails if any tree node is missing.
 fn found<A>(missing: &Places) -> Result<(), Error<A>> {
     if missing.is_empty() { Ok(()) } else { Err(failed(NOT_THERE)) }
 }
@@ -142,7 +142,7 @@ fn failed<A>(why: impl fmt::Display) -> Error<A> {
     Error::Records(why.to_string())
 }
 
-/// By path; what is [listed](Place::Listed) there beside what is there.
+/// Places by path and by whether they are [listed](Place::Listed), as one path can have both.
 type Places = BTreeMap<(Vec<u8>, bool), Place>;
 
 /// The places of a store, by path.
@@ -154,13 +154,13 @@ fn places<S: StoreBytes>(store: &S) -> Places {
     places
 }
 
-/// Has this been loaded, by itself or with everything around it?
+/// Returns whether a path has been loaded, by itself or as part of a listed prefix.
 fn is_loaded(loaded: &Places, path: &[u8], is_listed: bool) -> bool {
     let around = |len: usize| loaded.contains_key(&(path[..len].to_vec(), true));
     (0..=path.len()).any(around) || (!is_listed && loaded.contains_key(&(path.to_vec(), false)))
 }
 
-/// What a store has looked for in vain, because it is in records.
+/// Returns the tree nodes that a store has needed but not loaded.
 fn missing<S: StoreBytes>(store: &S) -> Places {
     let mut missing = Places::new();
     store.unload(Wanted::Missing, &mut Vec::new(), &mut |path, place| {
@@ -188,25 +188,25 @@ fn scan<S: StoreBytes, R: Records>(
 }
 
 impl<S: StoreBytes, R: Records> Stored<S, R> {
-    /// Everything seen.
+    /// Returns the causal context.
     #[must_use]
     pub fn context(&self) -> &CausalContext<S::Actor> {
         self.replica.state().context()
     }
 
-    /// The records it is kept in.
+    /// Returns the underlying storage.
     #[must_use]
     pub fn records(&self) -> &R {
         &self.records
     }
 
-    /// Gives the records back.
+    /// Consumes the object and returns the underlying storage.
     #[must_use]
     pub fn into_records(self) -> R {
         self.records
     }
 
-    /// The whole object. O(n).
+    /// Loads the whole object. O(n).
     ///
     /// # Errors
     /// [`Error::Records`].
@@ -214,8 +214,7 @@ impl<S: StoreBytes, R: Records> Stored<S, R> {
         Ok(State::from_parts(self.load_under(&[])?, self.context().clone()))
     }
 
-    /// The places whose paths begin with `path`, as a store that has only these. The path is that of
-    /// [`StoreBytes::unload`].
+    /// Loads a store with only the places whose paths begin with `path`. Paths are those of [`StoreBytes::unload`].
     ///
     /// # Errors
     /// [`Error::Records`].
@@ -229,7 +228,7 @@ impl<S: StoreBytes, R: Records> Stored<S, R> {
         S::read(&mut StoreReader::record(&bytes).map_err(failed)?).map_err(failed)
     }
 
-    /// [`Self::load_under`], with trees as they are in records.
+    /// Like [`Self::load_under`], but leaves trees in their stored form.
     fn load_records(&self, path: &[u8]) -> Result<S, Error<S::Actor>> {
         self.check()?;
         let mut store = S::default();
@@ -237,8 +236,8 @@ impl<S: StoreBytes, R: Records> Stored<S, R> {
         Ok(store)
     }
 
-    /// Reads what is here now, by the methods of an edit that look: they load what they need. What else `read` does is
-    /// not done. It may run more than once, as in [`Self::edit`].
+    /// Reads the object through the query methods of [`Edit`], which load only what they need. Any changes that `read`
+    /// makes are discarded. It may run more than once, as in [`Self::edit`].
     ///
     /// ```
     /// use std::collections::BTreeMap;
@@ -251,7 +250,7 @@ impl<S: StoreBytes, R: Records> Stored<S, R> {
     /// ```
     ///
     /// # Errors
-    /// [`Error::Records`], and what `read` gives.
+    /// [`Error::Records`], or the error that `read` returns.
     pub fn read<T>(
         &mut self,
         mut read: impl FnMut(&mut Edit<'_, S>) -> Result<T, Error<S::Actor>>,
@@ -266,12 +265,14 @@ impl<S: StoreBytes, R: Records> Stored<S, R> {
         self.replica.give_up();
         self.forget();
         drafted?;
-        outcome.ok_or(failed("nothing was read"))
+        outcome.ok_or(failed("the read gave no result"))
     }
 
-    /// [`Replica::edit`]. The change may run more than once, and sees all of what it looks at only the last time: before
-    /// that, places may seem to be empty that are not, and a sequence may have a length and no elements (so it must not
-    /// panic where it finds less than it expects). Only its last outcome counts; it must not rely on the others.
+    /// Edits the object, like [`Replica::edit`].
+    ///
+    /// `change` may run more than once, and only the last run sees all the data it reads. In earlier runs a place may
+    /// wrongly appear empty, and a sequence may have a length but no elements, so `change` must not panic on missing
+    /// data. Only the last run's result counts; do not rely on the others.
     ///
     /// # Errors
     /// [`Error::Records`], and those of [`Replica::edit`].
@@ -282,7 +283,7 @@ impl<S: StoreBytes, R: Records> Stored<S, R> {
         self.edit_at(0, change)
     }
 
-    /// [`Replica::edit_at`]. See [`Self::edit`].
+    /// Edits the object with a wall clock time, like [`Replica::edit_at`]. See [`Self::edit`].
     ///
     /// # Errors
     /// Those of [`Self::edit`].
@@ -304,7 +305,7 @@ impl<S: StoreBytes, R: Records> Stored<S, R> {
         outcome
     }
 
-    /// Runs a change on what is loaded until that is all it needs; gives what it touches.
+    /// Runs a change repeatedly until everything it needs is loaded. Returns the entries it touches.
     fn draft<T>(
         &mut self,
         at: Hlc,
@@ -328,8 +329,7 @@ impl<S: StoreBytes, R: Records> Stored<S, R> {
         }
     }
 
-    /// Loads what a change needs of trees: it is done to a copy of what is loaded, again and again, until nothing is
-    /// missing.
+    /// Loads the tree nodes that a change needs, by applying it to a copy of the loaded state until no node is missing.
     fn try_out(&mut self, change: impl Fn(&mut State<S>, &Replica<S>)) -> Result<(), Error<S::Actor>> {
         if !S::HAS_TREES {
             return Ok(());
@@ -345,12 +345,12 @@ impl<S: StoreBytes, R: Records> Stored<S, R> {
         }
     }
 
-    /// Only the context stays in memory.
+    /// Drops everything but the context from memory.
     fn forget(&mut self) {
         *self.replica.state_mut().store_mut() = S::default();
     }
 
-    /// [`Replica::apply`].
+    /// Merges a delta, like [`Replica::apply`].
     ///
     /// # Errors
     /// [`Error::Records`], and those of [`Replica::apply`].
@@ -358,7 +358,7 @@ impl<S: StoreBytes, R: Records> Stored<S, R> {
         self.apply_with(delta, |replica| replica.apply(delta))
     }
 
-    /// [`Replica::apply_at`].
+    /// Merges a delta after checking its timestamps, like [`Replica::apply_at`].
     ///
     /// # Errors
     /// [`Error::Records`], and those of [`Replica::apply_at`].
@@ -388,7 +388,7 @@ impl<S: StoreBytes, R: Records> Stored<S, R> {
         outcome
     }
 
-    /// [`Replica::merge`]. O(n).
+    /// Merges a whole state, like [`Replica::merge`]. O(n).
     ///
     /// # Errors
     /// [`Error::Records`], and those of [`Replica::merge`].
@@ -402,7 +402,7 @@ impl<S: StoreBytes, R: Records> Stored<S, R> {
         outcome
     }
 
-    /// [`Replica::renew`].
+    /// Switches to a new actor, like [`Replica::renew`].
     ///
     /// # Errors
     /// Those of [`Replica::renew`].
@@ -410,7 +410,7 @@ impl<S: StoreBytes, R: Records> Stored<S, R> {
         self.replica.renew()
     }
 
-    /// After a change that may not have been written, only the records know how things stand.
+    /// Fails if an earlier write failed, because memory may then differ from the records.
     fn check(&self) -> Result<(), Error<S::Actor>> {
         if self.is_broken { Err(failed("a change was not written; open the object again")) } else { Ok(()) }
     }
@@ -427,7 +427,7 @@ impl<S: StoreBytes, R: Records> Stored<S, R> {
             if *is_listed {
                 scan(&self.records, &key, start, store)?;
             } else if (0..=path.len()).any(is_around) {
-                // It comes with what is around it.
+                // It is loaded with the listed prefix that contains it.
             } else if let Some(record) = self.records.get(&key).map_err(failed)? {
                 store.load(&mut Reader::new(path), &record).map_err(failed)?;
             } else if *place == Place::Missing {
@@ -460,7 +460,7 @@ impl<S: StoreBytes, R: Records> Stored<S, R> {
         self.write(changed, before)
     }
 
-    /// Writes all places that are not as they were.
+    /// Writes all places that differ from `was`.
     fn persist_all(&mut self, was: Places, before: CausalContext<S::Actor>) -> Result<(), Error<S::Actor>> {
         let mut now = places(&**self.replica.state());
         for (key, place) in &was {
@@ -481,7 +481,7 @@ impl<S: StoreBytes, R: Records> Stored<S, R> {
     }
 
     fn write(&mut self, places: Places, before: CausalContext<S::Actor>) -> Result<(), Error<S::Actor>> {
-        self.is_broken = true; // until it is written: what is in memory is not what is in the records
+        self.is_broken = true; // memory differs from the records until the write succeeds
         found(&missing(&**self.replica.state()))?;
         let mut batch = Vec::new();
         for ((path, _), place) in places {

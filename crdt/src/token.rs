@@ -1,14 +1,14 @@
-//! Tokens: what a client at a distance has seen of an object.
+//! Tokens, which record what a remote client has seen of an object.
 //!
-//! A client that keeps no replica reads, thinks, and sends back what it wants changed, together with the token it was
-//! given. The replica then edits on its behalf: what came in between was not seen, and stays.
+//! A client without a replica receives a token with each read, and sends it back with its change. The replica edits on
+//! the client's behalf, and writes made since the read survive.
 
 use causal::{CausalContext, Seal, Token, TokenError};
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::{Delta, Edit, Error, Replica, State, StoreBytes};
 
-/// Object and type, as the place a token is bound to.
+/// Returns the type name and object name that a token is bound to.
 fn place<S: StoreBytes>(object: &[u8]) -> Vec<u8> {
     let mut name = String::new();
     S::name(&mut name);
@@ -26,12 +26,12 @@ fn refused<A>(why: TokenError) -> Error<A> {
     }
 }
 
-/// What changes whenever anything does: a removal changes no context.
+/// Hashes the live dots. Unlike the context, this also changes on a removal.
 fn fingerprint<S: StoreBytes>(state: &State<S>) -> [u8; 8] {
     xxh3_64(&state.dots().to_bytes()).to_be_bytes()
 }
 
-/// What a client sees who reads this: not what waits for its place.
+/// Returns the context that a reading client sees. It excludes elements that wait for their anchors.
 fn shown<S: StoreBytes>(state: &State<S>) -> CausalContext<S::Actor> {
     let mut waiting = CausalContext::new();
     state.each_waiting(&mut |dot| {
@@ -41,11 +41,12 @@ fn shown<S: StoreBytes>(state: &State<S>) -> CausalContext<S::Actor> {
 }
 
 impl<S: StoreBytes> State<S> {
-    /// What has been seen here, for a client that reads this now: text of the size of the context. `object` is what the
-    /// application calls this object; the token is good for no other, and for no other type. O(n).
+    /// Returns a token for a client that reads this state. Its length is proportional to the size of the context. O(n).
+    ///
+    /// `object` is the application's name for the object. The token is valid only for that object and this type.
     ///
     /// # Errors
-    /// [`Error::Token`] if it would be longer than a token may be.
+    /// [`Error::Token`] if the token would exceed the maximum length.
     pub fn token(&self, seal: &Seal, object: &[u8]) -> Result<String, Error<S::Actor>> {
         let token = Token { context: shown(self), note: fingerprint(self).to_vec() };
         seal.to_text(&token, &place::<S>(object)).map_err(refused)
@@ -53,8 +54,8 @@ impl<S: StoreBytes> State<S> {
 }
 
 impl<S: StoreBytes> Replica<S> {
-    /// [`Self::edit_at`] on behalf of the client who was given `token`: only what that client had seen is replaced or
-    /// removed. O(n).
+    /// Like [`Self::edit_at`], on behalf of the client that holds `token`. Only writes that the client had seen are
+    /// replaced or removed. O(n).
     ///
     /// ```
     /// use causal::{Minter, Seal};
@@ -63,7 +64,7 @@ impl<S: StoreBytes> Replica<S> {
     /// let mut cart = Replica::<AwSet<u64, String>>::new(Minter::once(1));
     /// let _ = cart.edit(|cart| cart.add("milk"))?;
     /// let token = cart.state().token(&seal, b"ann's cart")?;       // the client reads: milk
-    /// let _ = cart.edit(|cart| cart.add("milk"))?;                 // meanwhile somebody adds it again
+    /// let _ = cart.edit(|cart| cart.add("milk"))?;                 // another client adds it again
     /// let _ = cart.edit_seen(&seal, b"ann's cart", &token, 0, |cart| cart.remove("milk"))?;
     /// assert!(cart.contains("milk"));                              // what was added since was not removed
     /// let elsewhere = cart.edit_seen(&seal, b"bob's cart", &token, 0, |cart| cart.remove("milk"));
@@ -72,10 +73,13 @@ impl<S: StoreBytes> Replica<S> {
     /// ```
     ///
     /// # Errors
-    /// [`Error::ForeignToken`], [`Error::Token`]; [`Error::Behind`] if this replica lacks what the client has seen;
-    /// [`Error::Stale`] if what was seen has moved on and cannot be changed as it was: a number's running total is to be
-    /// taken back, or an element of a sequence is named by its index, and anything in the object is not as it was;
-    /// those of [`Self::edit`]. Nothing is changed then.
+    /// Nothing is changed on any of these:
+    ///
+    /// - [`Error::ForeignToken`] or [`Error::Token`] if the token is rejected.
+    /// - [`Error::Behind`] if this replica lacks writes that the client has seen.
+    /// - [`Error::Stale`] if the edit resets a running total that has advanced since the read.
+    /// - [`Error::Stale`] if the edit uses a sequence index and anything in the object has changed since the read.
+    /// - The errors of [`Self::edit`].
     pub fn edit_seen<R>(
         &mut self,
         seal: &Seal,
@@ -134,8 +138,8 @@ mod tests {
         assert!(b.values().eq(&[2]));
     }
 
-    /// A total that has moved on holds increments nobody had seen then: taking it back would take them back too, and
-    /// leaving it would leave what was seen.
+    /// A total that has advanced holds increments that the client has not seen. Resetting it would remove those too,
+    /// and keeping it would keep the ones the client has seen.
     #[test]
     fn a_number_that_moved_on_is_not_reset_and_is_added_to_all_the_same() {
         let mut num = Replica::<Num<u64>>::new(Minter::once(1));
@@ -151,7 +155,7 @@ mod tests {
         assert_eq!(num.value(), Some(9));
     }
 
-    /// Indexes count what is there now: "the second" is another one once something came or went before it.
+    /// Any earlier insertion or removal changes which element an index refers to.
     #[test]
     fn an_index_means_nothing_once_anything_has_changed() {
         let mut text = Replica::<Text<u64>>::new(Minter::once(1));
@@ -175,7 +179,7 @@ mod tests {
         assert_eq!(text.to_string(), "d");
     }
 
-    /// Also what is waiting for its place was not seen.
+    /// The client has not seen elements that wait for their anchors.
     #[test]
     fn clearing_a_text_leaves_what_its_client_had_not_seen() {
         let [mut a, mut b] = [1, 2].map(|actor| Replica::<AwMap<u8, Text<u64>>>::new(Minter::once(actor)));
@@ -189,7 +193,7 @@ mod tests {
         assert_eq!(a.get(&7).unwrap().to_string(), "1234");
     }
 
-    /// The story: what waited when the client read was in the token's context, and went with what the client cleared.
+    /// Regression: elements that were waiting when the client read were in the token's context, and were cleared too.
     #[test]
     fn clearing_a_text_leaves_what_waited_when_its_client_read() {
         for removes_all in [true, false] {

@@ -1,10 +1,13 @@
-//! `cargo bench -p crdt --bench targets`: one line per bar, tab-separated: name, ours, peer, peer / ours.
+//! Benchmarks for the crate's performance targets: `cargo bench -p crdt --bench targets`.
 //!
-//! Nanoseconds per operation (the median of 15 rounds in which ours and the peer take turns) or bytes; the peer is the
-//! `crdts` crate in the same run, and of sequences and text, those people edit text with. With a word after `--`, only
-//! the bars that have it in their names. Actors and elements are `u64`. Every edit of ours gives the delta for the
-//! others and is charged for it; the peer's operations are made and applied. Neither side is charged for making its
-//! inputs.
+//! Prints one tab-separated line per target: name, ours, peer, peer / ours. Every peer value is measured in the same
+//! run; the README lists the target values. A word after `--` selects the groups of targets whose names contain it.
+//!
+//! Values are nanoseconds per operation or bytes. Most times are the median of 15 rounds that alternate between this
+//! crate and the peer. The peer is the `crdts` crate, except as noted in the modules `stored` and `texts`.
+//!
+//! Actors and elements are `u64`. Our times include building each edit's delta, except in `gcounter-inc`. The peer's
+//! include making and applying each operation. Neither includes preparing the inputs.
 
 mod stored;
 mod texts;
@@ -24,7 +27,7 @@ struct Counting;
 
 static IN_USE: AtomicUsize = AtomicUsize::new(0);
 
-// An allocator cannot be written without.
+// `GlobalAlloc` is an unsafe trait.
 unsafe impl GlobalAlloc for Counting {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         IN_USE.fetch_add(layout.size(), Ordering::Relaxed);
@@ -51,7 +54,7 @@ fn median(mut times: Vec<f64>) -> f64 {
     times[times.len() / 2]
 }
 
-/// Nanoseconds for each of the `count` things that `work` does to what `make` made.
+/// Times `work` on an input from `make`, and returns nanoseconds for each of its `count` operations.
 fn time<T>(make: impl Fn() -> T, count: usize, work: impl Fn(&mut T)) -> f64 {
     let mut input = black_box(make());
     let start = Instant::now();
@@ -70,7 +73,7 @@ fn print(name: &str, (ours, peer): (f64, f64)) {
     println!("{name}\t{ours:.1}\t{peer:.1}\t{:.2}", peer / ours);
 }
 
-/// Elements in no order.
+/// Returns the `n`-th element of a pseudo-random series.
 fn element(n: u64) -> u64 {
     n.wrapping_mul(0x9e37_79b9_7f4a_7c15)
 }
@@ -78,7 +81,7 @@ fn element(n: u64) -> u64 {
 fn set_of(actor: u64, elements: impl Iterator<Item = u64>) -> Replica<Set> {
     let mut set = Replica::<Set>::new(Minter::once(actor));
     for n in elements {
-        let _ = set.edit(|set| set.add(element(n))).expect("there is a dot");
+        let _ = set.edit(|set| set.add(element(n))).expect("a dot can be minted");
     }
     set
 }
@@ -96,13 +99,13 @@ fn peer_add(set: &mut Orswot, actor: u64, element: u64) {
     set.apply(set.add(element, context));
 }
 
-/// 10,000 adds to a set that so many actors have written to.
+/// 10,000 adds to a set that `actors` actors have written to.
 fn set_adds(actors: u64) {
     const ADDS: usize = 10_000;
     let ours = || {
         let mut set = set_of(actors, std::iter::empty());
         for actor in 0..actors - 1 {
-            set.merge(set_of(actor, std::iter::once(actor)).state()).expect("no dot twice");
+            set.merge(set_of(actor, std::iter::once(actor)).state()).expect("no dot is used twice");
         }
         set
     };
@@ -134,16 +137,16 @@ fn set_heap() {
     print("awset-heap-per-element", (ours, peer));
 }
 
-/// One new element into a million, as a delta; the peer has no deltas, and merges states, here of 100,000.
+/// Merges a one-element delta into a set of a million. The peer has no deltas, so it merges states of 100,000.
 fn join_one() {
     let million = set_of(1, 0..1_000_000);
     let mut other = set_of(2, std::iter::empty());
     let news: Vec<_> =
-        (0..1_000).map(|n| other.edit(|set| set.add(element(2_000_000 + n))).expect("there is a dot")).collect();
+        (0..1_000).map(|n| other.edit(|set| set.add(element(2_000_000 + n))).expect("a dot can be minted")).collect();
     let mut state: State<Set> = million.state().clone();
     drop(million);
     let start = Instant::now();
-    news.iter().for_each(|delta| state.apply(delta).expect("no dot twice"));
+    news.iter().for_each(|delta| state.apply(delta).expect("no dot is used twice"));
     let ours = start.elapsed().as_nanos() as f64 / news.len() as f64;
     let peer = peer_set_of(1, 0..100_000);
     let mut newer = peer.clone();
@@ -153,18 +156,18 @@ fn join_one() {
     print("join-one-into-1M", (ours, peer));
 }
 
-/// Two sets of 10,000 that were one: each has added 1,000 and removed 500 since.
+/// Merges two copies of a set of 10,000, each with 1,000 additions and 500 removals of its own.
 fn merge_diverged() {
     let apart = |actor: u64| {
         let mut set = set_of(9, 0..10_000);
         let base = set.state().clone();
         set = Replica::new(Minter::once(actor));
-        set.merge(&base).expect("no dot twice");
+        set.merge(&base).expect("no dot is used twice");
         for n in 0..1_000 {
-            let _ = set.edit(|set| set.add(element(20_000 * actor + n))).expect("there is a dot");
+            let _ = set.edit(|set| set.add(element(20_000 * actor + n))).expect("a dot can be minted");
         }
         for n in 0..500 {
-            let _ = set.edit(|set| set.remove(element(1_000 * actor + n))).expect("there is a dot");
+            let _ = set.edit(|set| set.remove(element(1_000 * actor + n))).expect("a dot can be minted");
         }
         set.state().clone()
     };
@@ -178,7 +181,7 @@ fn merge_diverged() {
         set
     };
     let (x, y, px, py) = (apart(1), apart(2), peer_apart(1), peer_apart(2));
-    let ours = || time(|| x.clone(), 1, |x| x.merge(&y).expect("no dot twice"));
+    let ours = || time(|| x.clone(), 1, |x| x.merge(&y).expect("no dot is used twice"));
     print("merge-diverged-10k", race(ours, || time(|| (px.clone(), py.clone()), 1, |(x, y)| x.merge(mem::take(y)))));
 }
 
@@ -216,7 +219,7 @@ fn key(n: u64) -> String {
     format!("{:012}", element(n) % 1_000_000_000_000)
 }
 
-/// 10,000 keys, each written ten times over; then merged with one that has written 1,000 of them since.
+/// Writes 10,000 keys ten times each. Then merges two copies that have each rewritten 1,000 keys.
 fn maps() {
     const KEYS: u64 = 10_000;
     let keys: Vec<String> = (0..KEYS).map(key).collect();
@@ -241,9 +244,9 @@ fn maps() {
         let mut base = fresh();
         write(&mut base);
         let mut map = Replica::<Map>::new(Minter::once(actor));
-        map.merge(base.state()).expect("no dot twice");
+        map.merge(base.state()).expect("no dot is used twice");
         for key in keys.iter().skip(1_000 * actor as usize).take(1_000) {
-            let _ = map.edit(|map| map.at(key.as_str()).write(77)).expect("there is a dot");
+            let _ = map.edit(|map| map.at(key.as_str()).write(77)).expect("a dot can be minted");
         }
         map.state().clone()
     };
@@ -254,11 +257,11 @@ fn maps() {
         map
     };
     let (x, y, px, py) = (apart(2), apart(3), peer_apart(2), peer_apart(3));
-    let ours = || time(|| x.clone(), 1, |x| x.merge(&y).expect("no dot twice"));
+    let ours = || time(|| x.clone(), 1, |x| x.merge(&y).expect("no dot is used twice"));
     print("map-merge-10k", race(ours, || time(|| (px.clone(), py.clone()), 1, |(x, y)| x.merge(mem::take(y)))));
 }
 
-/// Is this group of bars asked for?
+/// Returns whether the command line selects this group of targets.
 fn is_wanted(names: &str) -> bool {
     let mut words = std::env::args().skip(1).filter(|word| !word.starts_with('-')).peekable();
     words.peek().is_none() || words.any(|word| names.contains(&word))

@@ -1,4 +1,4 @@
-//! A million elements on disk, and their bytes.
+//! Targets for stored objects of a million elements, and for the size of an encoded set.
 
 use std::io::Write;
 use std::path::Path;
@@ -61,14 +61,13 @@ impl OnDisk {
 const ELEMENTS: u64 = 1_000_000;
 const ADDS: u64 = 2_000;
 
-/// One more element in a stored set of 1,000,000, without waiting for the disk. The peer's set is one value: it is
-/// written whole.
+/// Adds one element to a stored set of 1,000,000, without syncing. The peer's set is one value, which is written whole.
 pub(crate) fn stored_add() {
     let folder = tempfile::tempdir().expect("a folder");
     let mut set = Stored::<Set, _>::open(OnDisk::open(folder.path()), b"set/", Minter::once(1)).expect("it opens");
     for chunk in 0..ELEMENTS / 10_000 {
         let elements = || (chunk * 10_000..(chunk + 1) * 10_000).map(element);
-        let _ = set.edit(|set| elements().try_for_each(|element| set.add(element))).expect("there is room");
+        let _ = set.edit(|set| elements().try_for_each(|element| set.add(element))).expect("the write succeeds");
     }
     let before = set.records().written;
     let times = (0..ADDS).map(|n| {
@@ -87,7 +86,7 @@ pub(crate) fn stored_add() {
         let start = Instant::now();
         peer_add(&mut peer, 1, element(ELEMENTS + n));
         let bytes = postcard::to_allocvec(&peer).expect("it can be written");
-        file.write_all(&bytes).expect("there is room");
+        file.write_all(&bytes).expect("the write succeeds");
         peer_bytes = bytes.len();
         start.elapsed().as_nanos() as f64
     });
@@ -96,25 +95,25 @@ pub(crate) fn stored_add() {
     print("stored-add-1M-bytes", (our_bytes, peer_bytes as f64));
 }
 
-/// Nanoseconds and bytes of one of the edits that `edit` makes by number, in what has `state` before.
+/// Returns the nanoseconds and bytes written per edit of a stored object that starts as `state`.
 fn each_edit<S: StoreBytes<Actor = u64>>(
     state: &State<S>,
     edit: impl Fn(&mut Edit<'_, S>, usize) -> Result<(), Error<u64>>,
 ) -> [f64; 2] {
     let folder = tempfile::tempdir().expect("a folder");
     let mut stored = Stored::<S, _>::open(OnDisk::open(folder.path()), b"it/", Minter::once(2)).expect("it opens");
-    stored.merge(state).expect("there is room");
+    stored.merge(state).expect("the write succeeds");
     let before = stored.records().written;
     let times = (0..ADDS as usize).map(|n| {
         let start = Instant::now();
-        drop(std::hint::black_box(stored.edit(|it| edit(it, n)).expect("it is within")));
+        drop(std::hint::black_box(stored.edit(|it| edit(it, n)).expect("the edit is valid")));
         start.elapsed().as_nanos() as f64
     });
     let nanoseconds = median(times.collect());
     [nanoseconds, (stored.records().written - before) as f64 / ADDS as f64]
 }
 
-/// What the same costs where the object is one value: decoded, changed, encoded and written.
+/// Measures the same edits on an object stored as one value, which is decoded, changed, encoded and written.
 fn each_whole<S: StoreBytes<Actor = u64>>(
     state: &State<S>,
     edit: impl Fn(&mut Edit<'_, S>, usize) -> Result<(), Error<u64>>,
@@ -126,9 +125,9 @@ fn each_whole<S: StoreBytes<Actor = u64>>(
         let start = Instant::now();
         let state = State::<S>::from_bytes(&bytes).expect("the bytes just made");
         let mut whole = Replica::recover(state, Minter::once(3 + n as u64)).expect("it is new");
-        drop(whole.edit(|it| edit(it, n)).expect("it is within"));
+        drop(whole.edit(|it| edit(it, n)).expect("the edit is valid"));
         bytes = whole.state().to_bytes();
-        file.write_all(&bytes).expect("there is room");
+        file.write_all(&bytes).expect("the write succeeds");
         start.elapsed().as_nanos() as f64
     });
     [median(times.collect()), bytes.len() as f64]
@@ -144,12 +143,12 @@ fn print_both<S: StoreBytes<Actor = u64>>(
     print(&format!("{name}-bytes"), (ours[1], whole[1]));
 }
 
-/// One more element in the middle of a stored list, text and sorted set of 1,000,000. The peer is ours: the same as one
+/// Changes one element of a stored list, text and sorted set of 1,000,000. The peer is this crate's type stored as one
 /// value.
 pub(crate) fn stored_trees() {
     let mut list = Replica::<Seq<u64, u64>>::new(Minter::once(1));
     for (value, at) in positions(ELEMENTS as usize).into_iter().enumerate() {
-        let _ = list.edit(|list| list.insert(at, [value as u64])).expect("it is within");
+        let _ = list.edit(|list| list.insert(at, [value as u64])).expect("the edit is valid");
     }
     let spots = positions(ELEMENTS as usize + ADDS as usize).split_off(ELEMENTS as usize);
     print_both("stored-list-1M", list.state(), |list, n| list.insert(spots[n], [n as u64]));
@@ -157,35 +156,35 @@ pub(crate) fn stored_trees() {
 
     let mut text = Replica::<Text<u64>>::new(Minter::once(1));
     for at in positions(ELEMENTS as usize / 10) {
-        let _ = text.edit(|text| text.insert(at * 10, "ten chars.")).expect("it is within");
+        let _ = text.edit(|text| text.insert(at * 10, "ten chars.")).expect("the edit is valid");
     }
     print_both("stored-text-1M", text.state(), |text, n| text.insert(spots[n], "a"));
     drop(text);
 
     let mut board = Replica::<ZSet<u64, u64>>::new(Minter::once(1));
     for n in 0..ELEMENTS {
-        let _ = board.edit(|board| board.set(element(n), (element(n) >> 33) as i64)).expect("there is a dot");
+        let _ = board.edit(|board| board.set(element(n), (element(n) >> 33) as i64)).expect("a dot can be minted");
     }
     let score = |n: usize| (element(n as u64 * 7) >> 33) as i64;
     print_both("stored-score-1M", board.state(), |board, n| board.set(element(n as u64), score(n)));
 }
 
-/// One value more in a stored map of 1,000,000.
+/// Writes one key of a stored map of 1,000,000. The peer is the same map stored as one value.
 pub(crate) fn stored_map() {
     let mut map = Replica::<AwMap<u64, MvRegister<u64, u64>>>::new(Minter::once(1));
     for n in 0..ELEMENTS {
-        let _ = map.edit(|map| map.at(element(n)).write(n)).expect("there is a dot");
+        let _ = map.edit(|map| map.at(element(n)).write(n)).expect("a dot can be minted");
     }
     print_both("stored-map-1M", map.state(), |map, n| map.at(element(n as u64 * 7)).write(7u64));
 }
 
-/// The bytes of 100,000 elements, 0 and up.
+/// Encoded bytes per element of a set of 100,000 integers, consecutive and scattered.
 pub(crate) fn set_bytes() {
     const ELEMENTS: u64 = 100_000;
     let mut ours = Replica::<AwSet<u64, u64>>::new(Minter::once(1));
     let mut peer = Orswot::new();
     for element in 0..ELEMENTS {
-        let _ = ours.edit(|set| set.add(element)).expect("there is a dot");
+        let _ = ours.edit(|set| set.add(element)).expect("a dot can be minted");
         peer_add(&mut peer, 1, element);
     }
     let peer = postcard::to_allocvec(&peer).expect("it can be written").len();

@@ -1,5 +1,5 @@
-//! Sequences and text, against the libraries people edit text with. These are a package of their own, [`peers`], which
-//! is built when it is first needed (minutes), and run as a process: nobody else has to build them.
+//! Targets for sequences and text, against collaborative editing libraries. These are in a separate package, [`peers`],
+//! so that other builds do not need them. It is built on first use, which takes minutes, and runs as a child process.
 //!
 //! [`peers`]: ../peers/src/main.rs
 
@@ -11,7 +11,7 @@ use crdt::{Replica, Seq, State, Text};
 
 use crate::{median, print};
 
-/// Fewer than elsewhere: some peers take seconds for each.
+/// Fewer rounds than elsewhere, because some peers take seconds per round.
 const ROUNDS: usize = 5;
 const SEQ_INSERTS: usize = 20_000;
 
@@ -30,7 +30,7 @@ struct TextRun {
     text: String,
 }
 
-/// What the peers print.
+/// Runs the `peers` program and returns its output.
 fn peers(arguments: &[&str]) -> String {
     let manifest = concat!(env!("CARGO_MANIFEST_DIR"), "/benches/peers/Cargo.toml");
     let target = concat!(env!("CARGO_MANIFEST_DIR"), "/../target/peers");
@@ -41,9 +41,9 @@ fn peers(arguments: &[&str]) -> String {
     String::from_utf8(output.stdout).expect("text")
 }
 
-/// The medians of the columns of what a peer prints.
-fn medians<const COLUMNS: usize>(bar: &str, peer: &str, rounds: usize) -> [f64; COLUMNS] {
-    let lines = peers(&[bar, peer, &rounds.to_string()]);
+/// Runs a peer and returns the median of each output column.
+fn medians<const COLUMNS: usize>(target: &str, peer: &str, rounds: usize) -> [f64; COLUMNS] {
+    let lines = peers(&[target, peer, &rounds.to_string()]);
     let rows: Vec<Vec<f64>> =
         lines.lines().map(|line| line.split(' ').map(|number| number.parse().expect("a number")).collect()).collect();
     std::array::from_fn(|column| median(rows.iter().map(|row| row[column]).collect()))
@@ -88,7 +88,7 @@ fn our_seq_insert(positions: &[usize]) -> Duration {
     time
 }
 
-/// Each edit is one of its own and gives its delta.
+/// Applies each edit separately, building its delta.
 fn our_text_edit(edits: &[Edit]) -> TextRun {
     let mut text = Replica::<Text<u64>>::new(Minter::once(1));
     let (edit, ()) = timed(|| {
@@ -107,7 +107,7 @@ fn our_text_edit(edits: &[Edit]) -> TextRun {
     TextRun { edit, load, bytes: file.len(), text }
 }
 
-/// 20,000 insertions at random places. The peers commit once, at the end; we after each.
+/// 20,000 insertions at random positions. The peers commit once at the end; this crate commits each insertion.
 pub(crate) fn seq_insert() {
     let positions = positions(SEQ_INSERTS);
     let each = |time: Duration| time.as_nanos() as f64 / SEQ_INSERTS as f64;
@@ -120,12 +120,12 @@ pub(crate) fn seq_insert() {
     }
 }
 
-/// The trace, edit by edit; then its file, and how long it takes to load (microseconds).
+/// Replays the trace edit by edit, then measures the file's size and load time (microseconds).
 pub(crate) fn text_edit() {
     let edits = trace();
-    assert_eq!(edits.len(), 259_778, "the trace is another one");
+    assert_eq!(edits.len(), 259_778, "unexpected trace length");
     let runs: Vec<TextRun> = (0..ROUNDS).map(|_| our_text_edit(&edits)).collect();
-    assert!(runs.iter().all(|run| run.text.len() == 104_852), "the text is another one");
+    assert!(runs.iter().all(|run| run.text.len() == 104_852), "unexpected final text");
     let each = median(runs.iter().map(|run| run.edit.as_nanos() as f64 / edits.len() as f64).collect());
     let load = median(runs.iter().map(|run| run.load.as_nanos() as f64 / 1_000.0).collect());
     for (suffix, peer, rounds) in

@@ -1,24 +1,26 @@
-//! Keys, elements and values.
+//! The binary encoding of keys, elements and values.
 
 use causal::{DecodeError, Reader, Reason};
 
-/// A key, element or value that has canonical bytes. Where they ascend, as keys do, each is written as what it has over
-/// the one before. It has at least one byte: what is announced is there.
+/// A key, element or value with a canonical encoding.
+///
+/// In an ascending series, such as the keys of a map, each item is encoded relative to the previous one. An item takes
+/// at least one byte, so the input's length bounds any count that it declares.
 pub trait ItemBytes: Sized {
-    /// The name of the type; types with other bytes have another one.
+    /// The name of the type. Types with different encodings must have different names.
     const NAME: &'static str;
 
-    /// Appends its bytes. `before`, if given, is smaller.
+    /// Appends the encoded item. `before`, if given, is smaller.
     fn write_item(&self, before: Option<&Self>, out: &mut Vec<u8>);
 
-    /// Takes one off the front: greater than `before`, if given.
+    /// Reads one item, which is greater than `before` if that is given.
     ///
     /// # Errors
-    /// [`DecodeError`] if the bytes end early or are none's.
+    /// [`DecodeError`] if the bytes are truncated or invalid.
     fn read_item(before: Option<&Self>, from: &mut Reader<'_>) -> Result<Self, DecodeError>;
 }
 
-/// The most bytes that are shared with the one before: so that few bytes cannot announce many.
+/// The longest prefix shared with the previous item. The limit stops a small input from decoding to a huge one.
 const MAX_SHARED_BYTES: usize = 255;
 
 pub(crate) fn put_varint(mut value: u64, out: &mut Vec<u8>) {
@@ -29,7 +31,7 @@ pub(crate) fn put_varint(mut value: u64, out: &mut Vec<u8>) {
     out.push(value as u8);
 }
 
-/// Small numbers of either sign as small numbers.
+/// Zigzag encoding: maps numbers near zero to small unsigned numbers.
 pub(crate) fn zigzag(number: i64) -> u64 {
     ((number << 1) ^ (number >> 63)) as u64
 }
@@ -120,7 +122,7 @@ impl ItemBytes for bool {
     }
 }
 
-/// How many bytes it shares with the one before, if there is one; how many follow; these.
+/// The length of the prefix shared with the previous item, if there is one; then the length and bytes of the rest.
 impl ItemBytes for Vec<u8> {
     const NAME: &'static str = "bytes";
 
@@ -173,16 +175,15 @@ fn read_after(before: Option<&[u8]>, from: &mut Reader<'_>) -> Result<Vec<u8>, D
     Ok(bytes)
 }
 
-/// A key whose bytes are in the order of the keys, and none of which is the beginning of another: for storage that is
-/// ordered by bytes.
+/// A key with an order-preserving, prefix-free encoding, for storage that is sorted by bytes.
 pub trait KeyBytes: ItemBytes + Ord + Clone {
-    /// Appends its bytes.
+    /// Appends the encoded key.
     fn write_key(&self, out: &mut Vec<u8>);
 
-    /// Takes one off the front.
+    /// Reads one key.
     ///
     /// # Errors
-    /// [`DecodeError`] if the bytes are none's.
+    /// [`DecodeError`] if the bytes are truncated or invalid.
     fn read_key(from: &mut Reader<'_>) -> Result<Self, DecodeError>;
 }
 

@@ -1,11 +1,11 @@
-//! The bytes of types that only grow.
+//! The trait for the binary encoding of lattices.
 
 use causal::{DecodeError, Reader};
 
 use crate::Lattice;
 use crate::bytes::{LATTICE, canonical, header, read_header};
 
-/// A lattice that has bytes: a header, and its own.
+/// A lattice with a binary encoding: a header, then the type's own bytes.
 ///
 /// ```
 /// use crdt::{GSet, LatticeBytes};
@@ -14,22 +14,22 @@ use crate::bytes::{LATTICE, canonical, header, read_header};
 /// assert_eq!(GSet::from_bytes(&set.to_bytes()), Ok(set));
 /// ```
 pub trait LatticeBytes: Lattice {
-    /// The name of the type; types with other bytes have another one.
+    /// Returns the name of the type. Types with different encodings must have different names.
     fn name() -> String;
 
-    /// Appends its bytes.
+    /// Appends the encoded lattice, without a header.
     fn write(&self, out: &mut Vec<u8>);
 
-    /// Takes one off the front.
+    /// Reads one lattice, without a header.
     ///
     /// # Errors
-    /// [`DecodeError`] if the bytes are none's.
+    /// [`DecodeError`] if the bytes are truncated or invalid.
     fn read(from: &mut Reader<'_>) -> Result<Self, DecodeError>;
 
-    /// Of a part: appends where it stands. Parts that stand at one place join to one part.
+    /// Appends the storage key of a single part. Parts with the same key join into one part.
     fn place(&self, out: &mut Vec<u8>);
 
-    /// The canonical bytes: equal states, equal bytes. O(n).
+    /// Encodes the state canonically: equal states have equal bytes. O(n).
     #[must_use]
     fn to_bytes(&self) -> Vec<u8> {
         let mut out = header(LATTICE, &Self::name());
@@ -37,7 +37,7 @@ pub trait LatticeBytes: Lattice {
         out
     }
 
-    /// The state with these bytes. Allocates in proportion to them, whatever they announce.
+    /// Decodes a state. Allocation is proportional to the input, whatever lengths it declares.
     ///
     /// # Errors
     /// [`DecodeError`] for anything but the canonical bytes of a state of this type.

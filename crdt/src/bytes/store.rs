@@ -1,4 +1,4 @@
-//! The bytes of each type.
+//! The binary encoding of the basic dot stores, `DotFun` and `DotMap`, and of the simplest payloads.
 
 use causal::{ActorBytes, DecodeError, Dot, DotFun, Reader, Reason};
 
@@ -44,7 +44,7 @@ impl<A: ActorBytes, V: PayloadBytes<A>> StoreBytes for DotFun<A, V> {
         for _ in 0..head >> 1 {
             let number = from.number()?;
             let dot = from.live_dot(number)?;
-            // Each would else be put before all that are there.
+            // Require ascending dots. Otherwise each insertion could shift all earlier ones.
             if last.as_ref().is_some_and(|last| *last >= dot) {
                 return Err(from.refuse(Reason::NotCanonical));
             }

@@ -1,4 +1,4 @@
-//! A place in an object that is being edited. The types' operations are methods of this.
+//! [`Edit`], the handle through which an edit reads and changes one place in an object.
 
 use std::collections::BTreeSet;
 
@@ -7,37 +7,37 @@ use causal::{Actor, Dot, Hlc, Run};
 use crate::kernel::session::Session;
 use crate::{DotStore, Error};
 
-/// A place in an object that is being edited: what was there, and what this edit has done so far.
+/// A handle to one place in an object during an edit. It sees the previous contents and this edit's changes so far.
 ///
-/// The types' operations are methods of this: `Edit<'_, AwSet<..>>` has `add` and `remove`.
+/// Each type's operations are methods of `Edit`: for example, `Edit<'_, AwSet<..>>` has `add` and `remove`.
 pub struct Edit<'e, S: DotStore> {
     pub(crate) base: Option<&'e S>,
     pub(crate) delta: &'e mut S,
     pub(crate) session: &'e mut Session<S::Actor>,
-    /// How many boxes it is in.
+    /// The number of enclosing boxes.
     pub(crate) depth: u16,
 }
 
 impl<'e, S: DotStore> Edit<'e, S> {
-    /// Who writes.
+    /// Returns the actor that makes this edit.
     #[must_use]
     pub fn actor(&self) -> &S::Actor {
         self.session.minter.actor()
     }
 
-    /// The stamp of this edit.
+    /// Returns the timestamp of this edit.
     #[must_use]
     pub fn now(&self) -> Hlc {
         self.session.at
     }
 
-    /// What was here, what this edit has done here so far, and what all its places share: for types whose steps are
-    /// more than dots and payloads.
+    /// Returns the previous contents, this edit's delta and the session, for types that need more than dots and
+    /// payloads.
     pub(crate) fn open(&mut self) -> (Option<&S>, &mut S, &mut Session<S::Actor>) {
         (self.base, self.delta, self.session)
     }
 
-    /// What is in the box that is here.
+    /// Descends into the box at this place.
     pub(crate) fn into_box<T: DotStore<Actor = S::Actor>>(
         self,
         of: impl FnOnce(&'e S) -> Option<&'e T>,
@@ -48,12 +48,12 @@ impl<'e, S: DotStore> Edit<'e, S> {
         Edit { base: self.base.and_then(of), delta: of_mut(self.delta), session: self.session, depth }
     }
 
-    /// The same place, for less long.
+    /// Reborrows the handle for a shorter lifetime.
     pub(crate) fn reborrow(&mut self) -> Edit<'_, S> {
         Edit { base: self.base, delta: self.delta, session: self.session, depth: self.depth }
     }
 
-    /// What is here now, this edit's steps included. Copies this place.
+    /// Returns a copy of this place, including this edit's changes.
     #[must_use]
     pub fn current(&mut self) -> S {
         self.delta.list();
@@ -64,11 +64,11 @@ impl<'e, S: DotStore> Edit<'e, S> {
         now
     }
 
-    /// Removes everything that is here; what is written concurrently stays.
+    /// Removes everything at this place. Concurrent writes survive.
     ///
     /// # Errors
-    /// [`Error::Lease`] or [`Error::Exhausted`] if a dot is needed to remember what was removed, and there is none. The whole
-    /// edit fails then, for part of it may have been removed.
+    /// [`Error::Lease`] or [`Error::Exhausted`] if a dot is needed to record the removal and none can be minted. The
+    /// whole edit then fails, because the removal may be partial.
     pub fn clear(&mut self) -> Result<(), Error<S::Actor>> {
         let cleared = S::clear(self);
         if let Err(why) = &cleared {
@@ -77,7 +77,7 @@ impl<'e, S: DotStore> Edit<'e, S> {
         cleared
     }
 
-    /// One field of what is here: for types that are structs of others ([`dot_store!`](crate::dot_store)).
+    /// Descends into one field of a struct of dot stores (see [`dot_store!`](crate::dot_store)).
     pub fn field<T: DotStore<Actor = S::Actor>>(
         &mut self,
         of: impl for<'a> Fn(&'a S) -> &'a T,
@@ -88,19 +88,19 @@ impl<'e, S: DotStore> Edit<'e, S> {
 }
 
 impl<'e, K: Ord + Clone, S: DotStore> Edit<'e, crate::DotMap<K, S>> {
-    /// The place under a key, whether there is something or not.
+    /// Descends into the place under `key`, whether or not it holds anything.
     pub fn at(&mut self, key: K) -> Edit<'_, S> {
         self.reborrow().into_at(key)
     }
 
-    /// The keys of what is here and of what this edit has touched, ascending.
+    /// Returns the existing keys and those this edit has touched, ascending.
     pub(crate) fn keys(&mut self) -> BTreeSet<K> {
         self.delta.list();
         let before = self.base.into_iter().flat_map(crate::DotMap::keys);
         before.chain(self.delta.keys()).cloned().collect()
     }
 
-    /// [`Self::at`], for as long as this lasts.
+    /// Like [`Self::at`], but consumes the handle and keeps its lifetime.
     pub(crate) fn into_at(self, key: K) -> Edit<'e, S> {
         let base = self.base.and_then(|base| base.get(&key));
         Edit { base, delta: self.delta.touch(key), session: self.session, depth: self.depth }
@@ -108,24 +108,25 @@ impl<'e, K: Ord + Clone, S: DotStore> Edit<'e, crate::DotMap<K, S>> {
 }
 
 impl<A: Actor, V: crate::Payload<A>> Edit<'_, causal::DotFun<A, V>> {
-    /// What lives here now, this edit's steps included, as far as the one for whom it is made has seen it.
+    /// Returns the live dots and their payloads, including this edit's changes. In an edit made with a token, omits
+    /// those that the client has not seen.
     pub fn live(&self) -> impl Iterator<Item = (&Dot<A>, &V)> + Clone + '_ {
         self.everything().filter(|(dot, _)| self.session.sees(dot) || self.session.context.contains(dot))
     }
 
-    /// What lives here now, this edit's steps included, whoever has seen it.
+    /// Like [`Self::live`], but includes dots that the client has not seen.
     pub(crate) fn everything(&self) -> impl Iterator<Item = (&Dot<A>, &V)> + Clone + '_ {
         let replaced = &self.session.context;
         let before = self.base.into_iter().flat_map(causal::DotFun::iter).filter(|(dot, _)| !replaced.contains(dot));
         before.chain(self.delta.iter())
     }
 
-    /// Has the one for whom this is done seen all of a run of dots, or some of them?
+    /// Returns whether the client has seen all of an interval of dots, and whether it has seen any of them.
     pub(crate) fn sees_run(&self, actor: &A, run: Run) -> (bool, bool) {
         self.session.sees_run(actor, run)
     }
 
-    /// Replaces the live dots that `replaces` wants, and that were seen, by nothing.
+    /// Removes the live dots that `replaces` selects, except those that a token's client has not seen.
     pub fn discard(&mut self, mut replaces: impl FnMut(&Dot<A>, &V) -> bool) {
         for (dot, value) in self.base.into_iter().flat_map(causal::DotFun::iter) {
             if self.session.sees(dot) && replaces(dot, value) {
@@ -135,28 +136,28 @@ impl<A: Actor, V: crate::Payload<A>> Edit<'_, causal::DotFun<A, V>> {
         self.delta.retain(|dot, value| !replaces(dot, value));
     }
 
-    /// Replaces a live dot by nothing, whoever has seen it.
+    /// Removes a live dot, whether or not the client has seen it.
     pub(crate) fn supersede(&mut self, dot: Dot<A>) {
         self.delta.retain(|other, _| *other != dot);
         self.session.context.insert(dot);
     }
 
-    /// A fresh dot with a payload, in place of nothing.
+    /// Adds a new dot with a payload, and keeps the existing dots.
     ///
     /// # Errors
-    /// [`Error::Lease`] or [`Error::Exhausted`] if there is no dot.
+    /// [`Error::Lease`] or [`Error::Exhausted`] if no dot can be minted.
     pub fn mint(&mut self, payload: impl FnOnce(&Dot<A>) -> V) -> Result<Dot<A>, Error<A>> {
         let dot = self.session.mint()?;
         self.delta.insert(dot.clone(), payload(&dot));
         Ok(dot)
     }
 
-    /// A fresh dot with a payload, in place of everything here.
+    /// Adds a new dot with a payload, and discards the existing dots.
     ///
     /// # Errors
     /// Those of [`Self::mint`].
     pub fn replace(&mut self, payload: V) -> Result<Dot<A>, Error<A>> {
-        let dot = self.session.mint()?; // before anything is discarded: half a step is no step
+        let dot = self.session.mint()?; // first, so that a failure discards nothing
         self.discard(|_, _| true);
         self.delta.insert(dot.clone(), payload);
         Ok(dot)

@@ -1,21 +1,22 @@
 //! The trait of grow-only types, which merge by their least upper bound.
 
-/// A state that only grows. `join` is commutative, associative and idempotent, and `x.is_within(y)` says that joining
-/// `x` to `y` changes nothing.
+/// A grow-only state that merges by least upper bound. `join` is commutative, associative and idempotent, and
+/// `x.is_within(y)` means that joining `x` into `y` changes nothing.
 pub trait Lattice: Clone + Default + PartialEq {
-    /// Becomes the least state that has everything of both.
+    /// Sets `self` to the least upper bound of both states.
     fn join(&mut self, other: &Self);
 
-    /// Has `other` everything this state has?
+    /// Returns whether `other` includes everything in this state.
     #[must_use]
     fn is_within(&self, other: &Self) -> bool;
 
-    /// States that together are this one, none of which can be left out or taken apart further. (Enes et al. 2019,
+    /// Splits the state into irreducible parts whose join is this state, none of them redundant. (Enes et al. 2019,
     /// section 3: the irredundant join decomposition.)
     #[must_use]
     fn parts(&self) -> Vec<Self>;
 
-    /// The least state that brings `known` as far as this one: the join of the parts it lacks. (Section 4 there.)
+    /// Returns the join of the parts that `known` lacks, which is the smallest delta that brings it up to date. (Enes
+    /// et al. 2019, section 4.)
     #[must_use]
     fn diff(&self, known: &Self) -> Self {
         let mut news = Self::default();
@@ -24,8 +25,8 @@ pub trait Lattice: Clone + Default + PartialEq {
     }
 }
 
-/// A lattice in which each actor writes entries of its own.
+/// A lattice in which each actor writes its own entries.
 pub trait Entries<A>: Lattice {
-    /// How far this state knows `actor` to have come: grows with everything the actor writes.
+    /// Returns a measure of `actor`'s writes in this state. It grows with each write of the actor.
     fn written_by(&self, actor: &A) -> u64;
 }

@@ -1,8 +1,8 @@
-//! A replica of one object: the only place where it is changed.
+//! [`Replica`], which edits one object and merges changes from other replicas.
 //!
-//! An edit is a closure over the type's own operations. It reads what is there (its own earlier steps included),
-//! mints dots, and ends as one delta, or, if any step fails, as if it had not begun. There is no context to carry
-//! about and to mistake: what an operation has seen is what this replica has seen.
+//! An edit is a closure over the type's operations. It reads the current state, including its own earlier steps, and
+//! mints dots. It is atomic: it produces one delta, or fails and changes nothing. Callers pass no causal context,
+//! because an operation has seen exactly what its replica has seen.
 
 use std::fmt;
 use std::ops::Deref;
@@ -12,11 +12,11 @@ use causal::{Hlc, HybridClock, Lease, Minter};
 use crate::kernel::session::Session;
 use crate::{Delta, DotStore, Edit, Error, State};
 
-/// How far a stamp may be ahead of the wall clock: one minute.
+/// The furthest that a timestamp may be ahead of the wall clock: one minute.
 const MAX_AHEAD_MS: u64 = 60_000;
 
-/// One replica of an object of type `S`: its state, and the minter of its dots. Not `Clone`: two of them would give
-/// one dot twice.
+/// One replica of an object of type `S`: its state and the minter of its dots. It is not `Clone`, because two copies
+/// would mint the same dots.
 ///
 /// ```
 /// use causal::Minter;
@@ -49,17 +49,18 @@ impl<S: DotStore> Deref for Replica<S> {
 }
 
 impl<S: DotStore<Actor: Send + 'static>> Replica<S> {
-    /// An object nobody has written to.
+    /// Creates a replica of an empty object.
     pub fn new<L: Lease<S::Actor, Error: fmt::Display> + Send + 'static>(minter: Minter<S::Actor, L>) -> Self {
         Self { state: State::new(), session: Session::new(Box::new(minter)), clock: HybridClock::new(MAX_AHEAD_MS) }
     }
 
-    /// Goes on from a state that was stored, with all that this actor has handed out: store an edit before its delta goes
-    /// anywhere. Where a crash may have taken some of it, go on under another name ([`Minter::renew`]): a counter would
-    /// count on from the total that is there, and what came on top of it would be gone.
+    /// Resumes from a stored state, which must include every delta that this actor has sent.
+    ///
+    /// Persist each edit before sending its delta. If a crash may have lost edits, resume under a new actor
+    /// ([`Minter::renew`]). Otherwise a counter continues from the stored total, and the later increments are lost.
     ///
     /// # Errors
-    /// [`Error::Amnesia`] if the state knows of dots of the minter's actor that the minter has not given out: call
+    /// [`Error::Amnesia`] if the state holds dots of the minter's actor that the minter has not minted. Call
     /// [`Minter::renew`] first.
     pub fn recover<L: Lease<S::Actor, Error: fmt::Display> + Send + 'static>(
         state: State<S>,
@@ -71,13 +72,13 @@ impl<S: DotStore<Actor: Send + 'static>> Replica<S> {
     }
 }
 
-/// For those who keep the object elsewhere, and have only parts of it here.
+/// Support for stored objects, of which only parts are in memory.
 impl<S: DotStore> Replica<S> {
     pub(crate) fn state_mut(&mut self) -> &mut State<S> {
         &mut self.state
     }
 
-    /// Begins a draft, in place of the one before.
+    /// Begins a draft, and discards the previous one.
     pub(crate) fn begin(&mut self, at: Hlc) {
         self.session.fail();
         self.session.begin(at);
@@ -95,35 +96,35 @@ impl<S: DotStore> Replica<S> {
         self.clock = HybridClock::resume(last, MAX_AHEAD_MS);
     }
 
-    /// The delta that a draft would be.
+    /// Returns the delta that committing the draft would produce.
     pub(crate) fn drafted(&self, touched: S) -> Delta<S> {
         Delta::new(touched, self.session.context.clone())
     }
 
-    /// Gives up the draft.
+    /// Discards the draft.
     pub(crate) fn give_up(&mut self) {
         self.session.fail();
     }
 }
 
 impl<S: DotStore> Replica<S> {
-    /// Who writes here.
+    /// Returns this replica's actor.
     #[must_use]
     pub fn actor(&self) -> &S::Actor {
         self.session.minter.actor()
     }
 
-    /// The whole state: to store, or to send to somebody who has nothing.
+    /// Returns the whole state, to store it or to bootstrap another replica.
     #[must_use]
     pub fn state(&self) -> &State<S> {
         &self.state
     }
 
-    /// Changes the object. The delta is for all other replicas.
+    /// Edits the object, and returns the delta to send to all other replicas.
     ///
     /// # Errors
-    /// What the operations in it give, [`Error::Lease`] or [`Error::Exhausted`] if there is no dot; nothing is
-    /// changed then.
+    /// Any error that `change` returns, including [`Error::Lease`] or [`Error::Exhausted`] if no dot can be minted.
+    /// Nothing is changed then.
     pub fn edit<R>(
         &mut self,
         change: impl FnOnce(&mut Edit<'_, S>) -> Result<R, Error<S::Actor>>,
@@ -131,8 +132,8 @@ impl<S: DotStore> Replica<S> {
         self.edit_at(0, change)
     }
 
-    /// [`Self::edit`] when the wall clock shows `wall_ms` (milliseconds since 1970): for types whose readings are
-    /// ordered by time. Without, stamps only count on from the latest one seen.
+    /// Like [`Self::edit`], with the wall clock time `wall_ms` (milliseconds since 1970). Use it for types that order
+    /// writes by time. Without it, timestamps only count up from the latest one seen.
     ///
     /// # Errors
     /// Those of [`Self::edit`].
@@ -145,9 +146,11 @@ impl<S: DotStore> Replica<S> {
         self.run(change)
     }
 
-    /// The wall clock was wrong, and is right now: stamps go on from it, and not from the latest one seen, with which
-    /// others refuse what is written here ([`Self::apply_at`]). What was written under the wrong ones still wins over what
-    /// is concurrent with it, until it is written over.
+    /// Resets the hybrid clock after a wrong wall clock has been corrected.
+    ///
+    /// Timestamps then follow the wall clock instead of the latest one seen, which other replicas would reject
+    /// ([`Self::apply_at`]). A value written with a wrong timestamp still wins over concurrent writes until it is
+    /// overwritten.
     ///
     /// ```
     /// use causal::Minter;
@@ -167,7 +170,7 @@ impl<S: DotStore> Replica<S> {
         self.clock = HybridClock::new(MAX_AHEAD_MS);
     }
 
-    /// [`Self::edit_at`], for somebody who has seen `seen` and not what else is here.
+    /// Like [`Self::edit_at`], on behalf of a client that has seen only `seen`.
     #[cfg(feature = "token")]
     pub(crate) fn edit_for<R>(
         &mut self,
@@ -193,7 +196,7 @@ impl<S: DotStore> Replica<S> {
         Ok(self.commit(touched))
     }
 
-    /// Runs a change without doing it; gives what it touched.
+    /// Runs a change without committing it, and returns the entries it touched.
     pub(crate) fn draft<R>(
         &mut self,
         change: impl FnOnce(&mut Edit<'_, S>) -> Result<R, Error<S::Actor>>,
@@ -208,20 +211,20 @@ impl<S: DotStore> Replica<S> {
         (touched, done)
     }
 
-    /// Does what was drafted.
+    /// Commits the draft.
     pub(crate) fn commit(&mut self, touched: S) -> Delta<S> {
         let delta = Delta::new(touched, std::mem::take(&mut self.session.context));
-        self.session.minted.clear(); // they name something now
+        self.session.minted.clear(); // they are spent
         self.state.take(&delta);
         delta
     }
 
-    /// Merges what an edit elsewhere gave, whatever its stamps say: where types are ordered by time, use
+    /// Merges a delta from another replica without checking its timestamps. For types that order writes by time, use
     /// [`Self::apply_at`].
     ///
     /// # Errors
-    /// [`Error::DoubleSpent`], or [`Error::Amnesia`] if it knows more of this replica's actor than this replica;
-    /// nothing is changed then.
+    /// [`Error::DoubleSpent`], or [`Error::Amnesia`] if the delta holds dots of this replica's actor that the replica
+    /// has not minted. Nothing is changed then.
     pub fn apply(&mut self, delta: &Delta<S>) -> Result<(), Error<S::Actor>> {
         self.session.witness(delta.context())?;
         self.state.apply(delta)?;
@@ -229,8 +232,8 @@ impl<S: DotStore> Replica<S> {
         Ok(())
     }
 
-    /// [`Self::apply`] when the wall clock shows `wall_ms`: a delta with a stamp more than a minute ahead of it is
-    /// refused, so that one wrong clock does not win for a year.
+    /// Like [`Self::apply`], but rejects a delta with a timestamp more than a minute ahead of `wall_ms`. This stops a
+    /// replica with a wrong clock from winning every conflict.
     ///
     /// # Errors
     /// [`Error::FarFuture`], and those of [`Self::apply`].
@@ -239,7 +242,7 @@ impl<S: DotStore> Replica<S> {
         self.apply(delta)
     }
 
-    /// [`Self::merge`] when the wall clock shows `wall_ms`: refuses stamps as [`Self::apply_at`] does.
+    /// Like [`Self::merge`], but checks timestamps against `wall_ms` as [`Self::apply_at`] does.
     ///
     /// # Errors
     /// [`Error::FarFuture`], and those of [`Self::apply`].
@@ -259,7 +262,7 @@ impl<S: DotStore> Replica<S> {
         Ok(())
     }
 
-    /// Goes on under an actor nobody has ever been: the answer to [`Error::Amnesia`].
+    /// Switches to a new, unused actor. Call it after [`Error::Amnesia`].
     ///
     /// # Errors
     /// [`Error::Lease`].
@@ -293,7 +296,7 @@ mod tests {
         }
     }
 
-    /// An actor with a second life.
+    /// A lease that can be renewed once under a new actor.
     struct Lives(&'static str);
 
     impl Lease<&'static str> for Lives {
@@ -371,7 +374,7 @@ mod tests {
         assert_eq!(register.state().context().runs().count(), 1);
     }
 
-    /// Its dots are minted, and yet nobody can have seen them: once that hid a second replica of the same name.
+    /// A failed edit mints dots that no replica can have seen. They once hid a second replica with the same actor.
     #[test]
     fn a_twin_is_found_out_also_after_an_edit_that_failed() {
         let [mut a, mut twin] = ["a", "a"].map(|name| Replica::<MvRegister<&str, u8>>::new(Minter::once(name)));
@@ -386,7 +389,7 @@ mod tests {
         Minter::open(Full(false)).unwrap().with_block(dots)
     }
 
-    /// What was there was once discarded before the dot for what replaces it was asked for.
+    /// The old value was once discarded before the dot for its replacement was minted.
     #[test]
     fn without_a_dot_nothing_is_replaced_even_if_the_error_is_swallowed() {
         let mut counter = Replica::<Counter<u8>>::new(with_dots(3));
@@ -416,7 +419,7 @@ mod tests {
         assert!(delta.is_empty() && list.is_empty());
     }
 
-    /// Half of it may be gone.
+    /// The removal may be partial.
     #[test]
     fn a_removal_that_fails_fails_the_whole_edit() {
         let mut map = Replica::<AwMap<u8, Counter<u8>>>::new(with_dots(3));

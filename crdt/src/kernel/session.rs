@@ -1,4 +1,4 @@
-//! What all steps of one edit share: the dots they mint, those they replace, and on whose behalf it is.
+//! State shared by all steps of one edit: the dots minted, the dots replaced, and the client's context.
 
 use std::fmt;
 
@@ -6,7 +6,7 @@ use causal::{Actor, CausalContext, Dot, Hlc, Lease, Minter, Run};
 
 use crate::Error;
 
-/// The way to a minter whatever its lease.
+/// A minter with its lease type erased.
 pub(crate) trait Mint<A>: Send {
     fn actor(&self) -> &A;
     fn mint(&mut self) -> Result<Dot<A>, Error<A>>;
@@ -32,23 +32,23 @@ impl<A: Actor + Send, L: Lease<A, Error: fmt::Display> + Send> Mint<A> for Minte
     }
 }
 
-/// What all steps of one edit share.
+/// State shared by all steps of one edit.
 pub(crate) struct Session<A> {
     pub(crate) minter: Box<dyn Mint<A>>,
     /// The dots added and replaced so far.
     pub(crate) context: CausalContext<A>,
     pub(crate) at: Hlc,
-    /// What the one for whom this is done had seen; nothing: what is here.
+    /// The client's context in an edit made with a token. `None` means that the edit has seen everything.
     pub(crate) seen: Option<CausalContext<A>>,
-    /// Is what is here what that one had seen?
+    /// Whether the object is unchanged since the client read it.
     pub(crate) is_unchanged: bool,
-    /// The error of a step that may have been half done: the whole edit fails with it.
+    /// The error of a step that may have been partly applied. It fails the whole edit.
     pub(crate) half_done: Option<Error<A>>,
-    /// Has a step gone deeper than places may be?
+    /// Whether a step has exceeded the maximum depth.
     pub(crate) too_deep: bool,
     /// Dots of this edit, in the order they were minted.
     pub(crate) minted: Vec<Dot<A>>,
-    /// Dots of edits that failed, to be used first: nobody has ever seen them. The last one is the next.
+    /// Dots of failed edits. No replica has seen them, so they are reused first, from the end.
     pub(crate) unspent: Vec<Dot<A>>,
 }
 
@@ -82,17 +82,17 @@ impl<A: Actor> Session<A> {
         Ok(dot)
     }
 
-    /// Has the one for whom this is done seen it?
+    /// Returns whether the client has seen the dot.
     pub(crate) fn sees(&self, dot: &Dot<A>) -> bool {
         self.seen.as_ref().is_none_or(|seen| seen.contains(dot))
     }
 
-    /// Do places by index mean what they meant to the one for whom this is done?
+    /// Checks that indexes still mean what they meant when the client read the object.
     pub(crate) fn check_indexes(&self) -> Result<(), Error<A>> {
         if self.is_unchanged { Ok(()) } else { Err(Error::Stale) }
     }
 
-    /// Has that one seen all of these, or some of them?
+    /// Returns whether the client has seen all of an interval of dots, and whether it has seen any of them.
     pub(crate) fn sees_run(&self, actor: &A, run: Run) -> (bool, bool) {
         let Some(seen) = &self.seen else { return (true, true) };
         let runs = seen.of(actor).map(causal::IntervalSet::runs).unwrap_or_default();
@@ -101,7 +101,7 @@ impl<A: Actor> Session<A> {
         (overlap.is_some_and(|seen| seen.first <= run.first && run.last <= seen.last), overlap.is_some())
     }
 
-    /// Looks at a history that came from elsewhere: it can know of no dot that names nothing yet.
+    /// Checks that a remote context holds no dot of this actor that is unminted or unspent.
     pub(crate) fn witness(&self, seen: &CausalContext<A>) -> Result<(), Error<A>> {
         self.minter.witness(seen)?;
         let (Some(next), seen) = (self.unspent.last(), seen.max(self.minter.actor())) else { return Ok(()) };
@@ -109,19 +109,19 @@ impl<A: Actor> Session<A> {
         if seen > minted { Err(Error::Amnesia { actor: next.actor.clone(), seen, minted }) } else { Ok(()) }
     }
 
-    /// How many dots this edit has minted.
+    /// Returns the number of dots this edit has minted.
     pub(crate) fn mark(&self) -> usize {
         self.minted.len()
     }
 
-    /// Takes back the dots minted since: half a step is no step.
+    /// Takes back the dots minted since `mark`, so that a failed step has no effect.
     pub(crate) fn rewind(&mut self, mark: usize) {
         let taken_back: Vec<Dot<A>> = self.minted.drain(mark..).rev().collect();
         self.context = self.context.minus(&taken_back.iter().cloned().collect());
         self.unspent.extend(taken_back);
     }
 
-    /// The edit failed: its dots name nothing yet.
+    /// Keeps the dots of a failed edit for reuse.
     pub(crate) fn fail(&mut self) {
         self.unspent.extend(self.minted.drain(..).rev());
     }

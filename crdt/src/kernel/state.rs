@@ -1,4 +1,4 @@
-//! A dot store under its one context, and the deltas that edits give.
+//! States (a dot store with its causal context), deltas and digests.
 
 use std::ops::Deref;
 
@@ -6,24 +6,24 @@ use causal::{CausalContext, Causality, DoubleSpentDot, Hlc};
 
 use crate::DotStore;
 
-/// A whole state: what is live, and everything ever seen. Reads go through it to the type:
+/// The whole state of an object: its live dots and its causal context. It dereferences to the type, as in
 /// `state.contains(..)`.
 ///
-/// The context stands here and nowhere deeper: nested types cannot mint.
+/// Only the root has a context, so nested types cannot mint dots of their own.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct State<S: DotStore> {
     store: S,
     context: CausalContext<S::Actor>,
 }
 
-/// What one edit changed: the touched entries, and exactly the dots it added or replaced. Deltas merge into states in
-/// any order, any number of times, and with each other.
+/// The change made by an edit: the touched entries, and exactly the dots it added or replaced. Deltas can be merged
+/// into states in any order, any number of times, and with each other.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[must_use = "an edit that is not sent to the other replicas is known here only"]
+#[must_use = "other replicas see this edit only if its delta is sent to them"]
 pub struct Delta<S: DotStore> {
     store: S,
     context: CausalContext<S::Actor>,
-    /// Do all its dots lie under the entries it names? If not, applying it looks at every entry.
+    /// Whether all its dots lie under the entries it names. If not, applying it visits every entry.
     named: bool,
 }
 
@@ -48,7 +48,7 @@ impl<S: DotStore> Deref for State<S> {
 }
 
 impl<S: DotStore> State<S> {
-    /// Nothing written, nothing seen.
+    /// Creates an empty state.
     #[must_use]
     pub fn new() -> Self {
         Self::default()
@@ -62,7 +62,7 @@ impl<S: DotStore> State<S> {
         &mut self.store
     }
 
-    /// Everything seen here.
+    /// Returns the causal context: every dot that this state has seen.
     #[must_use]
     pub fn context(&self) -> &CausalContext<S::Actor> {
         &self.context
@@ -79,8 +79,8 @@ impl<S: DotStore> State<S> {
         Ok(())
     }
 
-    /// Merges a delta. O(entries of the delta) if it comes from an edit; one from [`Self::diff`] that removes looks at
-    /// every entry.
+    /// Merges a delta. O(entries of the delta) if it comes from an edit. A delta from [`Self::diff`] that contains
+    /// removals visits every entry.
     ///
     /// # Errors
     /// [`DoubleSpentDot`] if one dot has two payloads; nothing is changed then.
@@ -90,7 +90,7 @@ impl<S: DotStore> State<S> {
         Ok(())
     }
 
-    /// [`Self::apply`] for a delta that was made here: its dots are fresh.
+    /// Like [`Self::apply`], without the payload check. For local deltas, whose dots are new.
     pub(crate) fn take(&mut self, delta: &Delta<S>) {
         if delta.named {
             self.store.join_delta(&self.context, &delta.store, &delta.context);
@@ -100,7 +100,7 @@ impl<S: DotStore> State<S> {
         self.context.union(&delta.context);
     }
 
-    /// Are two states the same, or has one everything of the other? The lattice order: a removal is news.
+    /// Compares two states in the lattice order, in which a removal also advances a state.
     #[must_use]
     pub fn compare(&self, other: &Self) -> Causality {
         Causality::from_inclusions(self.within(other), other.within(self))
@@ -112,28 +112,28 @@ impl<S: DotStore> State<S> {
         kept && other.context.covers(&self.context)
     }
 
-    /// What somebody else must be told to send back only what is missing here: small, and enough for
-    /// [`Self::diff`].
+    /// Returns a small summary from which another replica can compute, with [`Self::diff`], what this state lacks.
     #[must_use]
     pub fn digest(&self) -> Digest<S> {
         Digest { context: self.context.clone(), live: self.store.dots() }
     }
 
-    /// The smallest delta that brings whoever gave `digest` as far as this state: payloads they have not seen, and
-    /// removals of what is live there. (Enes et al. 2019, section 4: the join of the irredundant parts they lack.)
+    /// Returns the smallest delta that brings the sender of `digest` up to date with this state. It holds the payloads
+    /// that the sender has not seen, and removals of dots that are still live there. (Enes et al. 2019, section 4: the
+    /// join of the missing irredundant parts.)
     pub fn diff(&self, digest: &Digest<S>) -> Delta<S> {
         let news = self.context.minus(&digest.context);
         let live = self.store.dots();
         let removals = self.context.intersection(&digest.live).minus(&live);
         let mut context = news.clone();
         context.union(&removals);
-        let store = self.store.part(&context); // of what was removed, whatever has to be remembered
+        let store = self.store.part(&context); // includes the tombstones of removed dots
         let named = removals.is_empty() && store.dots().covers(&news);
         Delta { store, context, named }
     }
 
-    /// The whole state as deltas that have nothing in common and together are all of it: one for each live dot, and
-    /// one for each run of dots that are not live any more. O(n^2): for tests, and for small states.
+    /// Splits the state into disjoint deltas: one for each live dot, and one for each interval of removed dots. O(n^2),
+    /// so meant for tests and small states.
     pub fn parts(&self) -> Vec<Delta<S>> {
         let live = self.store.dots();
         let mut parts = Vec::new();
@@ -151,7 +151,7 @@ impl<S: DotStore> State<S> {
     }
 }
 
-/// What a replica has seen and what lives there: dots only, no payloads.
+/// A summary of a state: its causal context and its live dots, without payloads.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Digest<S: DotStore> {
     context: CausalContext<S::Actor>,
@@ -163,7 +163,7 @@ impl<S: DotStore> Digest<S> {
         Self { context, live }
     }
 
-    /// What was seen, what lives.
+    /// Returns the context and the live dots.
     pub(crate) fn parts(&self) -> (&CausalContext<S::Actor>, &CausalContext<S::Actor>) {
         (&self.context, &self.live)
     }
@@ -178,13 +178,13 @@ impl<S: DotStore> Delta<S> {
         Self { store, context, named }
     }
 
-    /// Do all its dots lie under the entries it names?
+    /// Returns whether all its dots lie under the entries it names.
     pub(crate) fn is_named(&self) -> bool {
         self.named
     }
 
-    /// Joins another delta to this one: applying the group is applying both. O(what is in both); for many there is
-    /// [`Delta::group_all`].
+    /// Joins another delta into this one, so that applying the result equals applying both. O(size of both). For many
+    /// deltas use [`Delta::group_all`].
     ///
     /// # Errors
     /// [`DoubleSpentDot`] if one dot has two payloads; nothing is changed then.
@@ -196,7 +196,7 @@ impl<S: DotStore> Delta<S> {
         Ok(())
     }
 
-    /// Joins many deltas, such as an outbox has; nothing if there are none. O(n log n) in what is in them together.
+    /// Joins many deltas, such as those in an outbox. Returns `None` if there are none. O(n log n) in their total size.
     ///
     /// ```
     /// use causal::Minter;
@@ -216,7 +216,7 @@ impl<S: DotStore> Delta<S> {
     /// # Errors
     /// [`DoubleSpentDot`] if one dot has two payloads.
     pub fn group_all(deltas: impl IntoIterator<Item = Self>) -> Result<Option<Self>, DoubleSpentDot<S::Actor>> {
-        // Groups of as many deltas are joined, so that each is gone through log n times.
+        // Join groups of equal size, so that each delta is visited log n times.
         let mut groups: Vec<(u32, Self)> = Vec::new();
         for delta in deltas {
             let mut last = (0, delta);
@@ -235,25 +235,25 @@ impl<S: DotStore> Delta<S> {
         Ok(Some(all))
     }
 
-    /// Does it say nothing?
+    /// Returns whether the delta changes nothing.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.context.is_empty()
     }
 
-    /// The dots it speaks of: added or replaced.
+    /// Returns the dots that the delta adds or replaces.
     #[must_use]
     pub fn context(&self) -> &CausalContext<S::Actor> {
         &self.context
     }
 
-    /// The entries it touches, with what lives in them.
+    /// Returns the touched entries, with their live dots.
     #[must_use]
     pub fn touched(&self) -> &S {
         &self.store
     }
 
-    /// The greatest clock reading in it.
+    /// Returns the greatest timestamp in the delta.
     #[must_use]
     pub fn latest(&self) -> Hlc {
         self.store.latest()

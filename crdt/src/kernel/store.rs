@@ -1,21 +1,22 @@
-//! Dot stores: which dots live where. They hold no context of their own; that stands once, at the root.
+//! Dot stores: structures of live dots. They have no causal context of their own, only the one at the root.
 //!
-//! A type is a dot store with operations and a reading. Nothing below the root mints, so that an entry that was
-//! removed and comes again never counts from 1 again. (Almeida, Shoker, Baquero 2018, section 7.)
+//! A data type is a dot store with operations and a way to read it. Only the root mints, so an entry that is removed
+//! and recreated never reuses a counter. (Almeida, Shoker, Baquero 2018, section 7.)
 
 use causal::{Actor, CausalContext, Dot, DotFun, DoubleSpentDot, Hlc};
 
 use crate::small_map::SmallMap;
 use crate::{Edit, Error};
 
-/// What a live dot can carry.
+/// A value that a live dot can carry.
 pub trait Payload<A>: Clone + PartialEq {
-    /// The clock reading in it, if it has one: a stamp too far in the future is refused when it arrives.
+    /// Returns the payload's timestamp, or zero. A replica can reject incoming timestamps that are too far in the
+    /// future.
     fn stamp(&self) -> Hlc {
         Hlc(0)
     }
 
-    /// What clearing a place that holds `live` leaves there, if it has to remember what it cleared.
+    /// Returns the payload to leave behind when a place holding `live` is cleared, if the removal must be recorded.
     fn cleared<'a>(live: impl Iterator<Item = (&'a Dot<A>, &'a Self)> + Clone) -> Option<Self>
     where
         Self: 'a,
@@ -25,10 +26,10 @@ pub trait Payload<A>: Clone + PartialEq {
         None
     }
 
-    /// Can what was seen here be removed, and nothing else with it?
+    /// Checks that the writes a token's client has seen can be removed without removing any others.
     ///
     /// # Errors
-    /// [`Error::Stale`] if not.
+    /// [`Error::Stale`] if they cannot.
     fn check_seen(place: &Edit<'_, DotFun<A, Self>>) -> Result<(), Error<A>>
     where
         A: Actor,
@@ -37,7 +38,7 @@ pub trait Payload<A>: Clone + PartialEq {
         Ok(())
     }
 
-    /// Is it there to be remembered only? A place with nothing else shows nothing.
+    /// Returns whether the payload is only bookkeeping. A place that holds only such payloads reads as empty.
     fn is_hidden(&self) -> bool {
         false
     }
@@ -45,60 +46,62 @@ pub trait Payload<A>: Clone + PartialEq {
 
 /// A structure of live dots.
 pub trait DotStore: Clone + Default + PartialEq {
-    /// Who writes.
+    /// The type that identifies writers.
     type Actor: Actor;
 
-    /// Can dots carry different payloads at all?
+    /// Whether dots can carry different payloads.
     const HAS_PAYLOADS: bool;
 
-    /// Do the dots that live on both sides, at one place, have the same payloads? An actor that is in use twice and has
-    /// written to different places with one dot is not found out by this: merging such states loses one of the two.
+    /// Checks that dots live at the same place in both stores have equal payloads.
+    ///
+    /// This does not detect a duplicated actor that used one dot at two different places. Merging such states loses one
+    /// of the two writes.
     ///
     /// # Errors
-    /// [`DoubleSpentDot`], the first that does not.
+    /// [`DoubleSpentDot`] with the first dot whose payloads differ.
     fn agrees(&self, other: &Self) -> Result<(), DoubleSpentDot<Self::Actor>>;
 
-    /// Merges a whole state that [agrees](Self::agrees): what it lacks and has seen is removed here.
+    /// Merges a whole state that [agrees](Self::agrees). Dots that it has seen but no longer holds are removed.
     fn join(&mut self, own: &CausalContext<Self::Actor>, other: &Self, theirs: &CausalContext<Self::Actor>);
 
     /// Merges a delta that [agrees](Self::agrees): only the entries it names are touched. O(entries of the delta).
     fn join_delta(&mut self, own: &CausalContext<Self::Actor>, delta: &Self, theirs: &CausalContext<Self::Actor>);
 
-    /// Joins another delta to this one, both of which [agree](Self::agrees): entries stay touched though nothing
-    /// lives in them any more.
+    /// Joins another delta that [agrees](Self::agrees) into this one. Touched entries are kept even if they become
+    /// empty.
     fn group(&mut self, own: &CausalContext<Self::Actor>, other: &Self, theirs: &CausalContext<Self::Actor>);
 
-    /// Does nothing live in it?
+    /// Returns whether the store has no live dots.
     fn is_bottom(&self) -> bool;
 
     /// Visits every live dot.
     fn each_dot(&self, visit: &mut dyn FnMut(&Dot<Self::Actor>));
 
-    /// Visits every live dot that waits for what it stands beside: nobody is shown it yet.
+    /// Visits every live dot that is hidden until its anchors arrive, as in a sequence.
     fn each_waiting(&self, visit: &mut dyn FnMut(&Dot<Self::Actor>)) {
         let _ = visit;
     }
 
-    /// Does it show anything? Something may live in it only to be remembered.
+    /// Returns whether the store has visible contents. Some live dots are only bookkeeping.
     fn shows(&self) -> bool;
 
-    /// Removes everything that is at a place.
+    /// Removes everything at a place.
     ///
     /// # Errors
-    /// [`Error::Lease`] or [`Error::Exhausted`] if a dot is needed to remember what was removed, and there is none.
+    /// [`Error::Lease`] or [`Error::Exhausted`] if a dot is needed to record the removal and none can be minted.
     fn clear(place: &mut Edit<'_, Self>) -> Result<(), Error<Self::Actor>>;
 
-    /// The part with these dots, without the entries that have none.
+    /// Returns the store restricted to `dots`, without empty entries.
     #[must_use]
     fn part(&self, dots: &CausalContext<Self::Actor>) -> Self;
 
-    /// The greatest clock reading in it.
+    /// Returns the greatest timestamp in the store.
     fn latest(&self) -> Hlc;
 
-    /// In the delta of an edit: everything under this place is asked for, not only what is touched.
+    /// Records, in an edit's delta, that the edit needs everything under this place and not only the touched entries.
     fn list(&mut self) {}
 
-    /// The live dots.
+    /// Returns the live dots.
     #[must_use]
     fn dots(&self) -> CausalContext<Self::Actor> {
         let mut dots = Vec::new();
@@ -170,11 +173,12 @@ impl<A: Actor, V: Payload<A>> DotStore for DotFun<A, V> {
     }
 }
 
-/// A store per key. In a state no entry is empty; in a delta an empty entry says "touched, nothing left".
+/// A map from keys to dot stores. A state has no empty entries. In a delta, an empty entry marks a key that was touched
+/// and has no live dots.
 #[derive(Clone, Debug)]
 pub struct DotMap<K, S> {
     entries: SmallMap<K, S>,
-    /// In the delta of an edit: have the keys been asked for?
+    /// In an edit's delta: whether the edit has listed the keys.
     is_listed: bool,
 }
 
@@ -199,17 +203,17 @@ impl<K: Ord, S> FromIterator<(K, S)> for DotMap<K, S> {
 }
 
 impl<K: Ord + Clone, S: DotStore> DotMap<K, S> {
-    /// The entries, keys ascending.
+    /// Returns the entries by ascending key.
     pub fn iter(&self) -> impl DoubleEndedIterator<Item = (&K, &S)> + ExactSizeIterator + Clone + '_ {
         self.entries.iter()
     }
 
-    /// The entries of a range of keys, ascending. O(log n + entries).
+    /// Returns the entries in a range of keys, ascending. O(log n + entries).
     pub fn range(&self, keys: impl std::ops::RangeBounds<K>) -> impl DoubleEndedIterator<Item = (&K, &S)> + '_ {
         self.entries.range(keys)
     }
 
-    /// The store of a key. O(log n).
+    /// Returns the store under a key. O(log n).
     #[must_use]
     pub fn get<Q: Ord + ?Sized>(&self, key: &Q) -> Option<&S>
     where
@@ -218,19 +222,19 @@ impl<K: Ord + Clone, S: DotStore> DotMap<K, S> {
         self.entries.get(key)
     }
 
-    /// How many entries.
+    /// Returns the number of entries.
     #[must_use]
     pub fn len(&self) -> usize {
         self.entries.len()
     }
 
-    /// Is there no entry?
+    /// Returns whether the map is empty.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.entries.is_empty()
     }
 
-    /// The keys, ascending.
+    /// Returns the keys, ascending.
     pub fn keys(&self) -> impl Iterator<Item = &K> + '_ {
         self.entries.iter().map(|(key, _)| key)
     }
@@ -239,7 +243,7 @@ impl<K: Ord + Clone, S: DotStore> DotMap<K, S> {
         self.is_listed
     }
 
-    /// The entry of a delta, made if it is not there.
+    /// Returns a delta's entry for a key, creating it if needed.
     pub(crate) fn touch(&mut self, key: K) -> &mut S {
         self.entries.get_or_default(key)
     }
@@ -334,7 +338,7 @@ impl<K: Ord + Clone, S: DotStore> DotStore for DotMap<K, S> {
     }
 }
 
-/// Makes a struct of dot stores one dot store: field by field. With one field it is a newtype over that store.
+/// Implements [`DotStore`] field by field for a struct of dot stores. A struct with one field is a newtype.
 ///
 /// ```
 /// use causal::{Actor, DotFun, Minter};

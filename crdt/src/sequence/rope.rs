@@ -1,17 +1,17 @@
-//! Items in an order, each with a weight: a B+ tree that finds the item at a weight, the weight before an item, and
-//! which of two items comes first, all in O(log n).
+//! A B+ tree of weighted items. In O(log n) it finds the item at a weight, the weight before an item, and the order of
+//! two items.
 //!
-//! Sequences keep their runs in one (weight: how many elements show), sorted sets their members (weight 1). Items do
-//! not know where they stand: whoever wants to find one again by name is told when it moves to another leaf.
+//! Sequences keep their spans in a rope, weighted by visible elements. Sorted sets keep their members in one, each with
+//! weight 1. Items do not store their position: a caller that indexes them is notified when one moves to another leaf.
 //!
 //! ```text
 //! branches:   [ (child, weight, first) (child, weight, first) .. ]        all leaves have the same depth
 //! leaves:     [ item item .. ] <-> [ item item .. ] <-> ..
 //! ```
 //!
-//! A rope that is kept in records has only those nodes here that were looked for. What comes of looking for one that is
-//! not here counts for nothing ([`Rope::is_short`]), and has to be done again when it has been loaded; nothing is
-//! changed any more then.
+//! A stored rope has only the requested nodes in memory. Once an operation needs a node that is not loaded
+//! ([`Rope::is_short`]), its result is invalid and the rope accepts no more changes. The caller loads the node and
+//! retries.
 
 mod pages;
 mod records;
@@ -22,13 +22,13 @@ use crate::sequence::rope::pages::{NONE, Pages};
 
 pub(crate) use records::{HEAD, PageItem, check, checked};
 
-/// What can stand in a rope.
+/// An item of a rope.
 pub(crate) trait Item {
-    /// What branches keep of the first item below each child: itself, of items that are searched for; otherwise
-    /// nothing.
+    /// The search key that a branch keeps for the first item under each child: the item itself, or `()` if items are
+    /// not searched.
     type Key: Clone;
 
-    /// How much it counts. O(1).
+    /// Returns the item's weight. O(1).
     fn weight(&self) -> usize;
 
     fn key(&self) -> Self::Key;
@@ -37,7 +37,7 @@ pub(crate) trait Item {
 /// The most children of a branch.
 const MAX_FANOUT: usize = 32;
 
-/// Where an item stands. Good until the next change.
+/// The position of an item, valid until the next change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Place {
     pub(crate) leaf: u32,
@@ -72,7 +72,7 @@ impl<T> Default for Leaf<T> {
 struct Child<K> {
     node: u32,
     weight: usize,
-    /// Not after its first item, and after all items of the child before it. Of the first child: anything.
+    /// At most the child's first item, and greater than all items of the previous child. Arbitrary for the first child.
     first: K,
 }
 
@@ -131,7 +131,7 @@ impl<T: Item> Rope<T> {
         self.root == NONE
     }
 
-    /// Has something been looked for that is in records, and not here?
+    /// Returns whether an operation has needed a node that is not loaded.
     pub(crate) fn is_short(&self) -> bool {
         self.leaves.is_short() || self.branches.is_short()
     }
@@ -154,7 +154,7 @@ impl<T: Item> Rope<T> {
         if self.leaves.peek(leaf.after).is_none()
             && let Some(branch) = self.branches.get(leaf.parent)
         {
-            // Whoever goes there may go on.
+            // Prefetch: a caller that reaches the next leaf is likely to continue.
             let after = branch.children.iter().skip_while(|child| child.node != leaf.after);
             self.leaves.want(after.map(|child| child.node));
         }
@@ -180,7 +180,7 @@ impl<T: Item> Rope<T> {
         &self.leaves.at(place.leaf).items[place.at as usize]
     }
 
-    /// What is at a place that may be none any more.
+    /// Returns the item at a position that may no longer be valid.
     pub(crate) fn try_get(&self, place: Place) -> Option<&T> {
         self.leaves.peek(place.leaf)?.items.get(place.at as usize)
     }
@@ -218,7 +218,7 @@ impl<T: Item> Rope<T> {
         None
     }
 
-    /// Looks for all that stands between two weights, so that what is missing of it is missed at once.
+    /// Requests all nodes between two weights, so that the missing ones are loaded in one pass.
     pub(crate) fn foresee(&self, range: std::ops::Range<usize>) {
         if !self.is_in_records() || self.root == NONE || range.is_empty() {
             return;
@@ -239,13 +239,13 @@ impl<T: Item> Rope<T> {
         self.leaves.foresee(level.into_iter().map(|(leaf, _)| leaf));
     }
 
-    /// Looks for what a change in a leaf may need: the leaves beside it, and all that is above. Gives the next leaf.
+    /// Requests the nodes that a change to a leaf may need: its neighbours and ancestors. Returns the next leaf.
     pub(crate) fn foresee_change(&self, leaf: u32) -> Option<u32> {
         let Leaf { parent, before, after, .. } = self.leaves.get(leaf)?;
         self.leaves.foresee([*before, *after].into_iter());
         let (mut parent, mut is_above_leaves) = (*parent, true);
         while let Some(branch) = self.branches.get(parent) {
-            // One that may be cut in two gives children away, who are told.
+            // A branch that may split moves children, whose parent links then change.
             let moved = branch.children.iter().filter(|_| branch.children.len() > MAX_FANOUT * 3 / 4);
             let moved = moved.map(|child| child.node);
             if is_above_leaves {
@@ -258,12 +258,12 @@ impl<T: Item> Rope<T> {
         Some(*after)
     }
 
-    /// The items of a leaf that is here.
+    /// Returns the items of a loaded leaf.
     pub(crate) fn items(&self, leaf: u32) -> &[T] {
         self.leaves.peek(leaf).map(|leaf| leaf.items.as_slice()).unwrap_or_default()
     }
 
-    /// The item of a leaf that `wanted` wants.
+    /// Finds the first item in a leaf that satisfies `wanted`.
     pub(crate) fn find_in(&self, leaf: u32, wanted: impl FnMut(&T) -> bool) -> Option<Place> {
         let at = self.leaves.get(leaf)?.items.iter().position(wanted)?;
         Some(Place { leaf, at: at as u32 })
@@ -301,7 +301,7 @@ impl<T: Item> Rope<T> {
 }
 
 impl<T: Item<Key = T>> Rope<T> {
-    /// Looks for all leaves that may have items that do not come before a range and are not behind it.
+    /// Requests all leaves that may hold items within a range.
     pub(crate) fn foresee_between(&self, is_before: impl Fn(&T) -> bool, is_behind: impl Fn(&T) -> bool) {
         if !self.is_in_records() || self.root == NONE {
             return;
@@ -322,8 +322,8 @@ impl<T: Item<Key = T>> Rope<T> {
         self.leaves.foresee(level.into_iter());
     }
 
-    /// The first item that does not come before what is searched, `before` being true of a first part of the items and
-    /// of no others. O(log n) comparisons.
+    /// Finds the first item for which `before` is false. `before` must be true for exactly a prefix of the items. O(log
+    /// n) comparisons.
     pub(crate) fn search(&self, before: impl Fn(&T) -> bool) -> Option<Place> {
         let mut node = (self.root != NONE).then_some(self.root)?;
         for _ in 0..self.height {
@@ -331,7 +331,7 @@ impl<T: Item<Key = T>> Rope<T> {
             let right = children.get(1..)?.partition_point(|child| before(&child.first));
             node = children.get(right)?.node;
         }
-        // The last leaf that begins before what is searched: it is in there, or comes next.
+        // This is the last leaf that starts before the target, so the target is in it or starts the next leaf.
         let leaf = self.leaves.at(node);
         let at = leaf.items.partition_point(before);
         if at < leaf.items.len() { Some(Place { leaf: node, at: at as u32 }) } else { self.start_of(leaf.after) }
@@ -339,9 +339,9 @@ impl<T: Item<Key = T>> Rope<T> {
 }
 
 impl<T: Item> Rope<T> {
-    /// Puts an item before the one at `place`, or at the end; says where it stands. `moved` is told of each item that
-    /// has come to another leaf. O(log n) amortised. (Nothing, as of all changes, in a rope that [is
-    /// short](Self::is_short).)
+    /// Inserts an item before the one at `place`, or at the end, and returns its position. Calls `moved` for each item
+    /// that moves to another leaf. O(log n) amortised. Like all changes, returns `None` if the rope [is
+    /// short](Self::is_short).
     pub(crate) fn insert(&mut self, place: Option<Place>, item: T, moved: impl FnMut(&T, u32)) -> Option<Place> {
         if self.root == NONE {
             let leaf = self.leaves.allot(Leaf::default());
@@ -359,7 +359,7 @@ impl<T: Item> Rope<T> {
         Some(place)
     }
 
-    /// Changes an item where it stands.
+    /// Changes an item in place.
     pub(crate) fn update<R>(&mut self, place: Place, change: impl FnOnce(&mut T) -> R) -> Option<R> {
         self.holds(place.leaf)?;
         let item = &mut self.leaves.at_mut(place.leaf).items[place.at as usize];
@@ -385,13 +385,13 @@ impl<T: Item> Rope<T> {
         Some(item)
     }
 
-    /// Is this leaf here, and whatever else was looked for?
+    /// Returns `Some` if this leaf and all other requested nodes are loaded.
     fn holds(&self, leaf: u32) -> Option<()> {
         self.leaves.get(leaf)?;
         (!self.is_short()).then_some(())
     }
 
-    /// Behind the last item.
+    /// Returns the position after the last item.
     fn end(&self) -> Place {
         let mut node = self.root;
         for _ in 0..self.height {
@@ -415,7 +415,7 @@ impl<T: Item> Rope<T> {
         }
     }
 
-    /// Notes that this comes first in a leaf now.
+    /// Records the new first key of a leaf in its ancestors.
     fn begin_with(&mut self, leaf: u32, key: &T::Key) {
         let (mut node, mut parent) = (leaf, self.leaves.at(leaf).parent);
         while parent != NONE {
@@ -431,7 +431,7 @@ impl<T: Item> Rope<T> {
         }
     }
 
-    /// The same place, in a leaf that can take one more, whose key is `key`.
+    /// Splits the leaf if it is full, and returns the position at which to insert the item with `key`.
     fn make_room(&mut self, place: Place, key: &T::Key, mut moved: impl FnMut(&T, u32)) -> Place {
         let max_items = self.max_items;
         let leaf = self.leaves.at_mut(place.leaf);
@@ -439,7 +439,7 @@ impl<T: Item> Rope<T> {
         if leaf.items.len() < max_items {
             return place;
         }
-        // Whoever appends fills leaf after leaf; everybody else finds them half full.
+        // An append leaves the old leaf full. Any other insertion splits it in half.
         let keep = if at == leaf.items.len() { at } else { max_items / 2 };
         let upper = leaf.items.split_off(keep);
         let first = upper.first().map_or_else(|| key.clone(), Item::key);
@@ -513,7 +513,7 @@ impl<T: Item> Rope<T> {
         (self.root, self.height, self.first) = (NONE, 0, NONE);
     }
 
-    /// A root with one child is one level too many.
+    /// Removes roots that have only one child.
     fn lower(&mut self) {
         while self.height > 0 {
             let [only] = self.branches.at(self.root).children.as_slice() else { return };

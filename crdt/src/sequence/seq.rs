@@ -1,4 +1,4 @@
-//! Sequences and text: elements that stay where they were put, between what stood there.
+//! Replicated sequences and text. An element stays between the neighbours it was inserted between.
 
 mod bytes;
 mod draft;
@@ -17,12 +17,14 @@ use crate::sequence::seq::order::Ordered;
 use crate::sequence::seq::span::{Id, Names, Span};
 use crate::{DotStore, Edit, Error, dot_store, store_bytes};
 
-/// A sequence of elements. An insertion comes between the elements it was made between, and the runs that two people
-/// insert at one spot at one time, forwards or backwards, stand one after the other: they do not interleave (the order
-/// of Fugue). Elements do not change; to replace one, remove it and insert another.
+/// A replicated sequence with the ordering of Fugue.
 ///
-/// What is removed leaves its name behind, so that what is inserted beside it at the same time finds its place; runs of
-/// names are kept as one.
+/// An element stays between the neighbours it was inserted between. Runs that two actors concurrently insert at one
+/// position, forwards or backwards, do not interleave. Elements are immutable: to replace one, remove it and insert
+/// another.
+///
+/// A removed element leaves a tombstone, so that concurrent insertions next to it can be placed. Consecutive tombstones
+/// are stored as one span.
 ///
 /// ```
 /// use causal::Minter;
@@ -41,9 +43,9 @@ use crate::{DotStore, Edit, Error, dot_store, store_bytes};
 #[derive(Clone, Debug)]
 pub struct Seq<A, T> {
     order: Ordered<A, T>,
-    /// In a delta that is being made: the steps so far.
+    /// In an edit's delta: the steps so far.
     draft: Draft,
-    /// In the delta of an edit: has all of it been asked for?
+    /// In an edit's delta: whether the edit needs the whole sequence.
     is_listed: bool,
 }
 
@@ -54,31 +56,31 @@ impl<A, T> Default for Seq<A, T> {
 }
 
 impl<A: Actor, T: Clone + PartialEq> Seq<A, T> {
-    /// How many elements.
+    /// Returns the number of elements.
     #[must_use]
     pub fn len(&self) -> usize {
         self.order.placed.weight()
     }
 
-    /// Is there none?
+    /// Returns whether it is empty.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
 
-    /// The element at an index. O(log n).
+    /// Returns the element at an index. O(log n).
     #[must_use]
     pub fn get(&self, index: usize) -> Option<&T> {
         let (place, offset) = self.order.placed.find(index)?;
         self.order.placed.get(place).values.get(offset)
     }
 
-    /// The elements in order.
+    /// Returns the elements in order.
     pub fn iter(&self) -> impl Iterator<Item = &T> + Clone + '_ {
         self.order.placed.iter().flat_map(|span| &span.values)
     }
 
-    /// The elements of a range of indexes, or of as much of it as there is. O(log n + elements).
+    /// Returns the elements in a range of indexes, clamped to the sequence. O(log n + elements).
     pub fn range(&self, indexes: impl RangeBounds<usize>) -> impl Iterator<Item = &T> + Clone + '_ {
         let indexes = within(indexes, self.len());
         let (place, offset) = self.order.placed.find(indexes.start).unzip();
@@ -87,13 +89,13 @@ impl<A: Actor, T: Clone + PartialEq> Seq<A, T> {
         elements.skip(offset.unwrap_or(0)).take(if place.is_some() { indexes.len() } else { 0 })
     }
 
-    /// How many runs are kept, those of removed elements included: what it costs beyond the elements.
+    /// Returns the number of spans, including tombstones. This measures the overhead beyond the elements.
     #[must_use]
     pub fn runs(&self) -> usize {
         self.order.spans().count()
     }
 
-    /// Takes in the spans of another one; `file` says where what is new goes.
+    /// Merges the spans of `other`, passing new ones to `file`.
     fn absorb(&mut self, other: &Self, own: &CausalContext<A>, file: fn(&mut Ordered<A, T>, Span<T>)) {
         let numbers: SmallVec<[u32; 2]> =
             (0..other.order.names.len() as u32).map(|at| self.order.names.intern(other.order.names.name(at))).collect();
@@ -106,7 +108,7 @@ impl<A: Actor, T: Clone + PartialEq> Seq<A, T> {
         }
     }
 
-    /// Removes what the other one has seen and has not any more.
+    /// Removes the elements that `other` has seen and removed.
     fn kill_gone(&mut self, other: &Self, theirs: &CausalContext<A>) {
         let gone = self.live().intersection(theirs).minus(&other.live());
         for (actor, run) in gone.runs() {
@@ -116,7 +118,7 @@ impl<A: Actor, T: Clone + PartialEq> Seq<A, T> {
         }
     }
 
-    /// The elements that are alive, as runs of dots.
+    /// Returns the dots of the live elements.
     fn live(&self) -> CausalContext<A> {
         let mut spans: Vec<&Span<T>> = self.order.spans().filter(|span| span.is_live()).collect();
         spans.sort_unstable_by_key(|span| span.id);
@@ -146,7 +148,7 @@ fn within(indexes: impl RangeBounds<usize>, len: usize) -> Range<usize> {
     start.min(len)..end.min(len).max(start.min(len))
 }
 
-/// Two that have the same elements, alive and removed, in the same order.
+/// Sequences are equal if they have the same elements and tombstones in the same order.
 impl<A: Actor, T: Clone + PartialEq> PartialEq for Seq<A, T> {
     fn eq(&self, other: &Self) -> bool {
         let same_placed = pieces(self, other.order.placed.iter(), other, self.order.placed.iter());
@@ -156,7 +158,7 @@ impl<A: Actor, T: Clone + PartialEq> PartialEq for Seq<A, T> {
 
 impl<A: Actor, T: Clone + Eq> Eq for Seq<A, T> {}
 
-/// Are two rows of spans the same elements, however they are cut into spans?
+/// Returns whether two lists of spans hold the same elements, however they are split.
 fn pieces<'a, A: Actor, T: Clone + PartialEq + 'a>(
     mine: &Seq<A, T>,
     theirs: impl Iterator<Item = &'a Span<T>>,
@@ -191,7 +193,7 @@ impl<A: Actor, T: Clone + PartialEq> DotStore for Seq<A, T> {
         let numbers: Vec<Option<u32>> =
             (0..other.order.names.len() as u32).map(|at| self.order.names.number(other.order.names.name(at))).collect();
         let here = |id: Id| numbers[id.actor as usize].map(|actor| Id { actor, ..id });
-        // A few are missed one by one: looking for all that they could need would bring more than they do.
+        // Prefetch only for larger deltas. For a few spans it would load more nodes than they need.
         let pieces = other.order.spans().map(|span| 1 + span.len / 64);
         if self.order.placed.is_in_records() && pieces.fold(0, usize::saturating_add) > 8 {
             for theirs in other.order.spans() {
@@ -233,7 +235,7 @@ impl<A: Actor, T: Clone + PartialEq> DotStore for Seq<A, T> {
     }
 
     fn join_delta(&mut self, own: &CausalContext<A>, delta: &Self, _theirs: &CausalContext<A>) {
-        self.absorb(delta, own, Ordered::settle); // what it removes is in it, as removed
+        self.absorb(delta, own, Ordered::settle); // the delta carries its removals as tombstones
     }
 
     fn group(&mut self, own: &CausalContext<A>, other: &Self, theirs: &CausalContext<A>) {
@@ -316,7 +318,7 @@ impl<A: Actor, T: Clone + PartialEq> DotStore for Seq<A, T> {
 
 /// Deltas: spans that are not placed.
 impl<A: Actor, T: Clone + PartialEq> Seq<A, T> {
-    /// Keeps a span of another one, under this one's numbers.
+    /// Adds a span of another sequence, translating its actor numbers.
     fn note(&mut self, of: &Self, span: Span<T>) {
         let names = &mut self.order.names;
         let span = span.renamed(|number| names.intern(of.order.names.name(number)));
@@ -325,18 +327,18 @@ impl<A: Actor, T: Clone + PartialEq> Seq<A, T> {
 }
 
 impl<A: Actor, T: Clone + PartialEq> Edit<'_, Seq<A, T>> {
-    /// How many elements are here now, this edit's steps included.
+    /// Returns the number of elements, including this edit's changes.
     pub fn len(&mut self) -> usize {
         let (base, delta, _) = self.open();
         delta.draft.len(base.map_or(0, Seq::len))
     }
 
-    /// Is there none?
+    /// Returns whether it is empty.
     pub fn is_empty(&mut self) -> bool {
         self.len() == 0
     }
 
-    /// The elements of a range of indexes that are here now, or of as much of it as there is. O(log n + elements), see
+    /// Returns the current elements in a range of indexes, clamped to the sequence. O(log n + elements); see also
     /// [`Self::insert`].
     pub fn values(&mut self, indexes: impl RangeBounds<usize>) -> Vec<T> {
         let indexes = within(indexes, self.len());
@@ -375,12 +377,12 @@ impl<A: Actor, T: Clone + PartialEq> Edit<'_, Seq<A, T>> {
         self.insert(end, [value])
     }
 
-    /// Inserts elements before the one at `index`, or at the end. O(log n + elements), and in an edit of many steps the
-    /// number of runs they have made so far.
+    /// Inserts elements before the one at `index`, or at the end. O(log n + elements), plus the number of spans that
+    /// earlier steps of this edit have made.
     ///
     /// # Errors
-    /// [`Error::OutOfRange`] if there are fewer than `index` elements; [`Error::Lease`] or [`Error::Exhausted`] if there
-    /// is no dot; [`Error::Stale`] if it is done for somebody who has seen the object otherwise.
+    /// [`Error::OutOfRange`] if there are fewer than `index` elements; [`Error::Lease`] or [`Error::Exhausted`] if no
+    /// dot can be minted; [`Error::Stale`] if the edit uses a token and the object has changed since it was issued.
     pub fn insert(&mut self, index: usize, values: impl IntoIterator<Item = T>) -> Result<(), Error<A>> {
         let len = self.len();
         if index > len {
@@ -402,11 +404,11 @@ impl<A: Actor, T: Clone + PartialEq> Edit<'_, Seq<A, T>> {
         Ok(())
     }
 
-    /// Removes the elements of a range of indexes. O(log n + their runs), see [`Self::insert`].
+    /// Removes the elements in a range of indexes. O(log n + their spans); see also [`Self::insert`].
     ///
     /// # Errors
-    /// [`Error::OutOfRange`] if it ends behind the last element, or before it begins; [`Error::Stale`] if it is done for
-    /// somebody who has seen the object otherwise.
+    /// [`Error::OutOfRange`] if the range is reversed or ends past the last element; [`Error::Stale`] if the edit uses
+    /// a token and the object has changed since it was issued.
     pub fn remove(&mut self, indexes: Range<usize>) -> Result<(), Error<A>> {
         let len = self.len();
         if indexes.end > len || indexes.start > indexes.end {
@@ -447,7 +449,7 @@ impl<A: Actor, T: Clone + PartialEq> Edit<'_, Seq<A, T>> {
         Ok(())
     }
 
-    /// The name of the element at an index, by the delta's numbers.
+    /// Returns the id of the element at an index, with the delta's actor numbers.
     fn id_at(&mut self, index: usize) -> Option<Id> {
         let (base, delta, _) = self.open();
         let picture = delta.draft.picture(base.map_or(0, Seq::len));
@@ -461,7 +463,7 @@ impl<A: Actor, T: Clone + PartialEq> Edit<'_, Seq<A, T>> {
         Some(Id { actor: delta.order.names.intern(base.order.names.name(id.actor)), ..id })
     }
 
-    /// What comes after an element, removed ones included, by the delta's numbers.
+    /// Returns the id of the next element, including tombstones, with the delta's actor numbers.
     fn successor(&mut self, of: Option<Id>) -> Option<Id> {
         let (base, delta, _) = self.open();
         if let Some(changed) = delta.draft.picture(base.map_or(0, Seq::len)).and_then(|picture| picture.successor(of)) {
@@ -503,13 +505,13 @@ fn mint_runs<A: Actor, T>(
 }
 
 impl<A: Actor, T: Clone + PartialEq> Seq<A, T> {
-    /// In a delta: the element after one of a run that was inserted at once.
+    /// In a delta: returns the next element of the same insertion.
     fn next_new(&self, id: Id) -> Option<Id> {
         self.order.span_of(id.plus(1)).map(|_| id.plus(1))
     }
 }
 
-/// Text: a sequence of characters (Unicode scalar values). Indexes count these.
+/// Replicated text: a sequence of characters. Indexes count Unicode scalar values.
 ///
 /// ```
 /// use causal::Minter;
@@ -543,25 +545,25 @@ impl<A: Actor> std::fmt::Display for Text<A> {
 }
 
 impl<A: Actor> Text<A> {
-    /// How many characters.
+    /// Returns the number of characters.
     #[must_use]
     pub fn len(&self) -> usize {
         self.characters.len()
     }
 
-    /// Is it empty?
+    /// Returns whether the text is empty.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.characters.is_empty()
     }
 
-    /// The characters of a range of indexes, or of as much of it as there is. O(log n + characters).
+    /// Returns the characters in a range of indexes, clamped to the text. O(log n + characters).
     #[must_use]
     pub fn slice(&self, indexes: impl RangeBounds<usize>) -> String {
         self.characters.range(indexes).collect()
     }
 
-    /// The characters, as a sequence.
+    /// Returns the underlying sequence.
     #[must_use]
     pub fn characters(&self) -> &Seq<A, char> {
         &self.characters
@@ -586,25 +588,25 @@ impl<A: Actor> Edit<'_, Text<A>> {
         self.insert(end, text)
     }
 
-    /// Removes the characters of a range of indexes.
+    /// Removes the characters in a range of indexes.
     ///
     /// # Errors
-    /// [`Error::OutOfRange`].
+    /// [`Error::OutOfRange`] or [`Error::Stale`], as for a sequence.
     pub fn remove(&mut self, indexes: Range<usize>) -> Result<(), Error<A>> {
         self.characters().remove(indexes)
     }
 
-    /// The characters of a range of indexes that are here now, or of as much of it as there is.
+    /// Returns the current characters in a range of indexes, clamped to the text.
     pub fn slice(&mut self, indexes: impl RangeBounds<usize>) -> String {
         self.characters().values(indexes).into_iter().collect()
     }
 
-    /// How many characters are here now, this edit's steps included.
+    /// Returns the number of characters, including this edit's changes.
     pub fn len(&mut self) -> usize {
         self.characters().len()
     }
 
-    /// Is there none?
+    /// Returns whether it is empty.
     pub fn is_empty(&mut self) -> bool {
         self.len() == 0
     }

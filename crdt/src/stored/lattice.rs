@@ -1,8 +1,8 @@
-//! Types that only grow, part by part in ordered storage.
+//! Grow-only types in ordered storage, one record per part.
 //!
 //! ```text
 //! name 'c'             version, kind 7 and type (4 bytes)
-//! name 'p' place       the part that stands there
+//! name 'p' place       the part stored at that place
 //! ```
 
 use std::convert::Infallible;
@@ -13,8 +13,8 @@ use causal::Reader;
 use crate::bytes::lattice_records_header;
 use crate::{Batch, Error, KeyBytes, LatticeBytes, Records};
 
-/// A lattice that is kept in records, one for each of its parts. A delta costs a look-up and a record for each part of
-/// it, however large the rest is; what changes is made by an [`Owner`](crate::Owner), or comes from elsewhere.
+/// A lattice in ordered storage, with one record per part. A delta costs one look-up and one record for each of its
+/// parts, whatever the size of the lattice. Deltas come from an [`Owner`](crate::Owner) or from other replicas.
 ///
 /// ```
 /// use std::collections::BTreeMap;
@@ -22,7 +22,7 @@ use crate::{Batch, Error, KeyBytes, LatticeBytes, Records};
 /// let mut seen = StoredLattice::<GSet<u64>, _>::open(BTreeMap::new(), b"seen/")?;
 /// seen.apply(&GSet::from_iter([7]))?;
 /// seen.apply(&GSet::from_iter([7, 9]))?;
-/// assert!(seen.near(&GSet::from_iter([9]))?.contains(&9));      // looks at the places of these parts only
+/// assert!(seen.near(&GSet::from_iter([9]))?.contains(&9));      // loads only this part
 /// assert_eq!(seen.load_all()?, GSet::from_iter([7, 9]));
 /// # Ok::<(), crdt::Error<std::convert::Infallible>>(())
 /// ```
@@ -38,27 +38,27 @@ fn failed(why: impl fmt::Display) -> Error<Infallible> {
 }
 
 impl<L: LatticeBytes, R: Records> StoredLattice<L, R> {
-    /// Goes on with the lattice that is in `records` under `name`, or begins it.
+    /// Opens the lattice stored in `records` under `name`, or starts an empty one.
     ///
     /// # Errors
-    /// [`Error::Records`] if they cannot be read, or are another type's.
+    /// [`Error::Records`] if the records cannot be read or belong to another type.
     pub fn open(records: R, name: &[u8]) -> Result<Self, Error<Infallible>> {
         let mut prefix = Vec::new();
         name.to_vec().write_key(&mut prefix);
         let header = records.get(&[&prefix, &b"c"[..]].concat()).map_err(failed)?;
         if header.is_some_and(|header| header != lattice_records_header::<L>()) {
-            return Err(failed("they are of another type or release"));
+            return Err(failed("the records belong to another type or release"));
         }
         Ok(Self { records, prefix, of: std::marker::PhantomData })
     }
 
-    /// The records it is kept in.
+    /// Returns the underlying storage.
     #[must_use]
     pub fn records(&self) -> &R {
         &self.records
     }
 
-    /// Joins a delta, or a whole state. O(its parts). All of it, or nothing.
+    /// Joins a delta or a whole state, atomically. O(its parts).
     ///
     /// # Errors
     /// [`Error::Records`].
@@ -80,7 +80,7 @@ impl<L: LatticeBytes, R: Records> StoredLattice<L, R> {
         self.records.write(batch).map_err(failed)
     }
 
-    /// What stands at the places of the parts of another one. O(these parts).
+    /// Loads only the stored parts that share a place with a part of `other`. O(parts of `other`).
     ///
     /// # Errors
     /// [`Error::Records`].
@@ -92,7 +92,7 @@ impl<L: LatticeBytes, R: Records> StoredLattice<L, R> {
         Ok(near)
     }
 
-    /// The whole state. O(n).
+    /// Loads the whole state. O(n).
     ///
     /// # Errors
     /// [`Error::Records`].
@@ -117,7 +117,7 @@ impl<L: LatticeBytes, R: Records> StoredLattice<L, R> {
     }
 }
 
-/// A part, if the record is one's and nothing else.
+/// Decodes a part, and rejects a record that is not canonical.
 fn read_part<L: LatticeBytes>(record: &[u8]) -> Result<L, Error<Infallible>> {
     let part = L::read(&mut Reader::new(record)).map_err(failed)?;
     let mut again = Vec::new();

@@ -1,12 +1,11 @@
-//! A place that takes no room while nothing is in it.
+//! [`Boxed`], a store that allocates only when it has contents.
 
 use causal::{CausalContext, Dot, DoubleSpentDot, Hlc};
 
 use crate::{DotStore, Edit, Error};
 
-/// A store in a box of its own, made when it is first needed: for fields that mostly are empty, and for types that
-/// contain themselves. Boxes within boxes go [`MAX_DEPTH`](crate::MAX_DEPTH) deep; an edit that goes deeper is an
-/// [`Error::TooDeep`].
+/// A heap-allocated store, created on first use. Use it for fields that are usually empty, and for recursive types.
+/// Boxes nest up to [`MAX_DEPTH`](crate::MAX_DEPTH) deep; a deeper edit fails with [`Error::TooDeep`].
 ///
 /// ```
 /// use causal::{Actor, Minter};
@@ -40,7 +39,7 @@ use crate::{DotStore, Edit, Error};
 #[derive(Clone, Debug)]
 pub struct Boxed<S> {
     store: Option<Box<S>>,
-    /// In the delta of an edit: has all that is in it been asked for?
+    /// In an edit's delta: whether the edit needs all of the contents.
     is_listed: bool,
 }
 
@@ -64,7 +63,7 @@ impl<S: DotStore> PartialEq for Boxed<S> {
 impl<S: DotStore> Eq for Boxed<S> where S: Eq {}
 
 impl<S: DotStore> Boxed<S> {
-    /// What is in it, if anything shows.
+    /// Returns the inner store, if it has visible contents.
     #[must_use]
     pub fn get(&self) -> Option<&S> {
         self.store().filter(|store| store.shows())
@@ -97,7 +96,7 @@ impl<S: DotStore> Boxed<S> {
 impl<S: DotStore> DotStore for Boxed<S> {
     type Actor = S::Actor;
 
-    /// Whatever is inside; asking it would not end for a type that contains itself.
+    /// Always true: asking the inner type would recurse forever for a recursive type.
     const HAS_PAYLOADS: bool = true;
 
     fn agrees(&self, other: &Self) -> Result<(), DoubleSpentDot<S::Actor>> {
@@ -173,12 +172,12 @@ impl<S: DotStore> DotStore for Boxed<S> {
 }
 
 impl<'e, S: DotStore> Edit<'e, Boxed<S>> {
-    /// What is in it, to be changed.
+    /// Descends into the inner store.
     pub fn inside(&mut self) -> Edit<'_, S> {
         self.reborrow().into_inside()
     }
 
-    /// [`Self::inside`], for as long as this lasts.
+    /// Like [`Self::inside`], but consumes the handle and keeps its lifetime.
     pub(crate) fn into_inside(self) -> Edit<'e, S> {
         self.into_box(|base| base.store.as_deref(), |delta| delta.store.get_or_insert_default())
     }

@@ -77,7 +77,7 @@ impl<A: ActorBytes> PayloadBytes<A> for Contribution<A> {
     fn read(from: &mut StoreReader<'_, A>) -> Result<Self, DecodeError> {
         match from.byte()? {
             0 => {
-                // A run is called by its first event.
+                // A run is identified by the counter of its first event.
                 let run = from.varint()?;
                 if !(1..=MAX_COUNTER).contains(&run) {
                     return Err(from.refuse(Reason::Overflow));
@@ -135,7 +135,7 @@ impl ItemBytes for Deadline {
     }
 }
 
-/// 0 to 3 for boolean, integer, text, bytes; what it is, by itself.
+/// A tag from 0 to 3 for boolean, integer, text or bytes, then the value.
 impl ItemBytes for Scalar {
     const NAME: &'static str = "scalar";
 
@@ -160,7 +160,7 @@ impl ItemBytes for Scalar {
     }
 }
 
-/// The same number, and the key of what it is.
+/// The item's tag, then the value as a key.
 impl KeyBytes for Scalar {
     fn write_key(&self, out: &mut Vec<u8>) {
         match self {
@@ -191,7 +191,7 @@ impl KeyBytes for Scalar {
     }
 }
 
-/// The members' scores; the order follows. In records the order is kept as well:
+/// Encodes only the scores, which determine the order. The stored form also keeps the order:
 ///
 /// ```text
 /// 0 member      its score
@@ -261,12 +261,12 @@ impl<M: KeyBytes> PageItem for Scored<M> {
     }
 }
 
-/// 0 for none, 1 and what is in it.
+/// 0 if empty; otherwise 1 and the contents.
 impl<S: StoreBytes> StoreBytes for Boxed<S> {
-    /// Perhaps: of a type that contains itself, the answer would be in itself.
+    /// Always true: asking the inner type would recurse forever for a recursive type.
     const HAS_TREES: bool = true;
 
-    /// Of a type that contains itself, only this: its own name says the rest.
+    /// Omits the inner type, which may be recursive. The enclosing type's name identifies it.
     fn name(out: &mut String) {
         out.push_str("boxed");
     }

@@ -1,25 +1,25 @@
-//! Numbers that are added to: exactly the increments no visible reset has seen, in bounded space.
+//! Resettable counters and numbers. They count exactly the increments that no visible reset has seen, in bounded space.
 
 use causal::{Actor, ActorBytes, Dot, DotFun, Hlc, Run};
 
 use crate::{Edit, Error, Payload, Seen, Tallies, Tally};
 use crate::{dot_store, store_bytes};
 
-/// What a live dot of a number says.
+/// The payload of a live dot in a [`Counter`] or a [`Num`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Contribution<A> {
     /// An actor's running total of increments.
     Tally(Tally),
-    /// The number was set. `seen`: how far the increments that this replaced had run.
+    /// An assignment of the number.
     Set {
-        /// When, by hybrid clock: decides between concurrent ones.
+        /// The hybrid clock timestamp, which orders concurrent assignments.
         at: Hlc,
-        /// To what.
+        /// The assigned value.
         value: i64,
-        /// What it has seen of each run.
+        /// The progress of each run of increments that this assignment replaced.
         seen: Vec<Seen<A>>,
     },
-    /// Everything was taken back. `seen`: what there was.
+    /// A reset, with the progress of each run of increments that it removed.
     Reset(Vec<Seen<A>>),
 }
 
@@ -40,7 +40,7 @@ impl<A: Actor> Payload<A> for Contribution<A> {
         }
     }
 
-    /// The running totals that were taken back: an increment that has not seen this carries them on.
+    /// Records the running totals that were reset, because a concurrent increment still includes them.
     fn cleared<'a>(live: impl Iterator<Item = (&'a Dot<A>, &'a Self)> + Clone) -> Option<Self>
     where
         A: 'a,
@@ -68,8 +68,8 @@ fn tallies<'a, A: Actor + 'a>(live: impl Iterator<Item = (&'a Dot<A>, &'a Contri
     Tallies::new(counted, live.flat_map(|(_, said)| said.seen()))
 }
 
-/// What a reset has to remember: of each actor, its newest run. An actor begins a run only when the one before is gone,
-/// so whoever knows of the newer one has seen the older one go.
+/// Returns the marks that a reset must record: each actor's newest run. An actor begins a run only after its previous
+/// run was removed, so a replica that knows the newer run has seen that removal.
 fn marks<'a, A: Actor + 'a>(live: impl Iterator<Item = (&'a Dot<A>, &'a Contribution<A>)> + Clone) -> Vec<Seen<A>> {
     let mut marks = tallies(live).reset(); // by actor, then by run
     marks.reverse();
@@ -78,10 +78,10 @@ fn marks<'a, A: Actor + 'a>(live: impl Iterator<Item = (&'a Dot<A>, &'a Contribu
     marks
 }
 
-/// A total that has moved on since it was seen cannot be taken back as it was then.
+/// Checks that no running total has advanced since the client saw it. Such a total cannot be reset in part.
 ///
 /// # Errors
-/// [`Error::Stale`] if there is one.
+/// [`Error::Stale`] if one has.
 fn is_as_seen<A: Actor>(place: &Edit<'_, Live<A>>) -> Result<(), Error<A>> {
     let moved = place.everything().any(|(dot, said)| match said {
         Contribution::Tally(tally) => {
@@ -95,20 +95,21 @@ fn is_as_seen<A: Actor>(place: &Edit<'_, Live<A>>) -> Result<(), Error<A>> {
 
 fn increment<A: Actor>(mut place: Edit<'_, Live<A>>, amount: i64) -> Result<(), Error<A>> {
     let actor = place.actor().clone();
-    let tallies = tallies(place.everything()); // who adds need not have seen anything
+    let tallies = tallies(place.everything()); // an increment does not depend on the client's context
     let (mut tally, replaced) = tallies.increment(&Dot { actor, counter: 1 }, amount.into()).ok_or(Error::Overflow)?;
     let begins = replaced.is_none();
     place.mint(|dot| {
         tally.run = if begins { dot.counter } else { tally.run };
         Contribution::Tally(tally)
     })?;
-    replaced.into_iter().for_each(|dot| place.supersede(dot)); // not before: half a step is no step
+    replaced.into_iter().for_each(|dot| place.supersede(dot)); // last, so that a failure discards nothing
     Ok(())
 }
 
-/// The sum of the increments that no visible reset has seen: exactly, though there is but one live dot for each actor,
-/// and one for each reset that increments elsewhere may not know of yet, which has a mark for each actor. (The rule and
-/// why it is exact: the module `tally`.) Removing it in a map is a reset.
+/// A resettable counter: the exact sum of the increments that no visible reset has seen.
+///
+/// It keeps one live dot per actor, and one for each reset that other actors may not have seen yet. A reset holds one
+/// mark per actor. [`Tallies`] implements the rule. Removing a counter from a map resets it.
 ///
 /// ```
 /// use causal::Minter;
@@ -137,7 +138,7 @@ dot_store!(Counter<A: Actor> by A { live: Live<A> });
 store_bytes!(Counter<A: ActorBytes> by A, "counter" { live: DotFun<A, Contribution<A>> });
 
 impl<A: Actor> Counter<A> {
-    /// The sum; saturates at the ends of `i64`.
+    /// Returns the sum, saturating at the bounds of `i64`.
     #[must_use]
     pub fn value(&self) -> i64 {
         tallies(self.live.iter()).value().whole()
@@ -148,15 +149,17 @@ impl<A: Actor> Edit<'_, Counter<A>> {
     /// Adds `amount`, which may be negative.
     ///
     /// # Errors
-    /// [`Error::Overflow`] if the actor's running total would leave `i64`; [`Error::Lease`] or [`Error::Exhausted`] if
-    /// there is no dot.
+    /// [`Error::Overflow`] if the actor's running total would overflow `i64`; [`Error::Lease`] or [`Error::Exhausted`]
+    /// if no dot can be minted.
     pub fn add(&mut self, amount: i64) -> Result<(), Error<A>> {
         increment(self.field(|counter| &counter.live, |counter| &mut counter.live), amount)
     }
 }
 
-/// A number that is set as well as added to: the value set last (by causality, then by hybrid clock and actor) and the
-/// increments that nothing visible has seen and replaced. Setting to 10 concurrent with adding 2 reads 12.
+/// A number that can be both set and incremented.
+///
+/// It reads as the last value set (by causality, then hybrid clock, then actor) plus the increments that no visible set
+/// or reset has seen. Setting 10 concurrently with adding 2 reads 12.
 ///
 /// ```
 /// use causal::Minter;
@@ -184,14 +187,14 @@ dot_store!(Num<A: Actor> by A { live: Live<A> });
 store_bytes!(Num<A: ActorBytes> by A, "num" { live: DotFun<A, Contribution<A>> });
 
 impl<A: Actor> Num<A> {
-    /// The number, if it was ever set or added to and not removed since; saturates at the ends of `i64`.
+    /// Returns the number, saturating at the bounds of `i64`, or `None` if it was never written or has been removed.
     #[must_use]
     pub fn value(&self) -> Option<i64> {
         number(self.live.iter())
     }
 }
 
-/// What numbers read.
+/// Computes the value of a [`Num`] from its live dots.
 fn number<'a, A: Actor + 'a>(live: impl Iterator<Item = (&'a Dot<A>, &'a Contribution<A>)> + Clone) -> Option<i64> {
     let tallies = tallies(live.clone());
     let sets = live.filter_map(|(dot, said)| match said {
@@ -206,7 +209,7 @@ fn number<'a, A: Actor + 'a>(live: impl Iterator<Item = (&'a Dot<A>, &'a Contrib
 }
 
 impl<A: Actor> Edit<'_, Num<A>> {
-    /// The number now, this edit's steps included.
+    /// Returns the number, including this edit's changes.
     pub fn value(&mut self) -> Option<i64> {
         number(self.field(|num| &num.live, |num| &mut num.live).everything())
     }
@@ -219,10 +222,10 @@ impl<A: Actor> Edit<'_, Num<A>> {
         increment(self.field(|num| &num.live, |num| &mut num.live), amount)
     }
 
-    /// Sets the number, in place of what is here.
+    /// Sets the number, replacing the current value.
     ///
     /// # Errors
-    /// [`Error::Lease`] or [`Error::Exhausted`] if there is no dot.
+    /// [`Error::Lease`] or [`Error::Exhausted`] if no dot can be minted.
     pub fn set(&mut self, value: i64) -> Result<(), Error<A>> {
         let at = self.now();
         let mut place = self.field(|num| &num.live, |num| &mut num.live);

@@ -1,20 +1,20 @@
-//! Documents: places that can be anything, to any depth.
+//! Documents: dynamically typed values, nested to any depth.
 
 use causal::{Actor, ActorBytes};
 
 use crate::{AwMap, AwSet, Boxed, Counter, DotStore, Edit, Error, MvRegister, Seq, Text};
 use crate::{dot_store, store_bytes};
 
-/// A plain value.
+/// A primitive value in a [`Document`].
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Scalar {
-    /// True or false.
+    /// A boolean.
     Bool(bool),
-    /// A whole number.
+    /// An integer.
     Integer(i64),
-    /// Some text.
+    /// A string.
     Text(String),
-    /// Some bytes.
+    /// A byte string.
     Bytes(Vec<u8>),
 }
 
@@ -35,9 +35,10 @@ scalar_from! {
     Bytes: Vec<u8>, &[u8];
 }
 
-/// A place whose type is decided by who writes to it: a register, a counter, a set, a list, a text or a map of more
-/// such places. If two write to a place as different types at the same time, it has both: one does not make the other's
-/// work go away. Removing it removes whatever was seen of it, as whichever type.
+/// A dynamically typed value: a register, a counter, a set, a list, a text, or a map of documents.
+///
+/// If concurrent writers use one place as different types, it keeps both. A removal removes what it has seen of every
+/// type.
 ///
 /// ```
 /// use causal::Minter;
@@ -98,13 +99,13 @@ macro_rules! kinds {
     ($($(#[$doc:meta])* $kind:ident: $type:ty,)*) => {
         impl<A: Actor> Document<A> {
             $($(#[$doc])* ///
-            /// Nothing if it is not there as that.
+            /// Returns `None` if the document holds no value of that type.
             #[must_use]
             pub fn $kind(&self) -> Option<&$type> {
                 self.$kind.get()
             })*
 
-            /// The types it is there as, by the names of the methods that give them.
+            /// Returns the types that the document holds, as the names of their accessor methods.
             #[must_use]
             pub fn kinds(&self) -> Vec<&'static str> {
                 let kinds = [$((stringify!($kind), self.$kind.shows())),*];
@@ -114,7 +115,7 @@ macro_rules! kinds {
 
         impl<A: Actor> Edit<'_, Document<A>> {
             $($(#[$doc])* ///
-            /// It becomes that when something is written.
+            /// The document takes on that type with the first write.
             pub fn $kind(&mut self) -> Edit<'_, $type> {
                 self.field(|it| &it.$kind, |it| &mut it.$kind).into_inside()
             })*
@@ -123,22 +124,22 @@ macro_rules! kinds {
 }
 
 kinds! {
-    /// The place as a register: all values that no other has seen.
+    /// Accesses the document as a multi-value register.
     register: MvRegister<A, Scalar>,
-    /// The place as a counter.
+    /// Accesses the document as a counter.
     counter: Counter<A>,
-    /// The place as a set.
+    /// Accesses the document as a set.
     set: AwSet<A, Scalar>,
-    /// The place as a list.
+    /// Accesses the document as a list.
     list: Seq<A, Scalar>,
-    /// The place as a text.
+    /// Accesses the document as a text.
     text: Text<A>,
-    /// The place as a map.
+    /// Accesses the document as a map.
     map: AwMap<String, Document<A>>,
 }
 
 impl<A: Actor> Document<A> {
-    /// What is under a key, if the place is there as a map. O(log n).
+    /// Returns the value under a key, if the document holds a map. O(log n).
     #[must_use]
     pub fn at(&self, key: &str) -> Option<&Document<A>> {
         self.map()?.get(key)
@@ -146,7 +147,7 @@ impl<A: Actor> Document<A> {
 }
 
 impl<A: Actor> Edit<'_, Document<A>> {
-    /// Removes what is under a key. See [`Edit::<AwMap<K, S>>::remove`].
+    /// Removes a key from the document's map. See [`Edit::<AwMap<K, S>>::remove`].
     ///
     /// # Errors
     /// Those of a map's remove.

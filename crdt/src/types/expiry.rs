@@ -1,23 +1,26 @@
-//! When a value ends.
+//! Values with an expiry time.
 
 use causal::DotFun;
 
 use crate::types::register::Held;
 use crate::{DotStore, Edit, Error, StoreBytes, dot_store, store_bytes};
 
-/// Until when a value is there.
+/// The expiry time of a value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Deadline {
-    /// Until this time, in milliseconds since 1970.
+    /// Expires at this time, in milliseconds since 1970.
     At(u64),
-    /// Without end: beats every time.
+    /// Never expires. Wins over every concurrent expiry time.
     Never,
 }
 
-/// A value of any type with a deadline. Of concurrent deadlines the longest wins, and none at all beats all; a deadline
-/// that has seen another replaces it, also by a shorter one. What has expired is removed as by anybody: by an edit. A
-/// value written at the same time as that has not been seen by it, and stays, without a deadline: set one with each
-/// value.
+/// A value of any type with an expiry time.
+///
+/// Among concurrent expiry times the latest wins, and [`Deadline::Never`] wins over all. Setting an expiry time
+/// replaces those it has seen, even later ones.
+///
+/// An ordinary edit removes an expired value. A value written concurrently with that removal survives without an expiry
+/// time, so set one with each write.
 ///
 /// ```
 /// use causal::Minter;
@@ -55,13 +58,13 @@ fn longest(deadlines: impl Iterator<Item = Deadline>) -> Deadline {
 }
 
 impl<S: DotStore> Expiring<S> {
-    /// Until when it is there.
+    /// Returns the expiry time.
     #[must_use]
     pub fn deadline(&self) -> Deadline {
         longest(self.deadlines.iter().map(|(_, held)| held.0))
     }
 
-    /// The value, if there is one at the time `now_ms` (milliseconds since 1970).
+    /// Returns the value, unless it is empty or has expired at `now_ms` (milliseconds since 1970).
     #[must_use]
     pub fn get(&self, now_ms: u64) -> Option<&S> {
         Some(&self.value).filter(|value| value.shows() && Deadline::At(now_ms) < self.deadline())
@@ -69,20 +72,20 @@ impl<S: DotStore> Expiring<S> {
 }
 
 impl<S: DotStore> Edit<'_, Expiring<S>> {
-    /// The value, to be changed. Its deadline stays as it is.
+    /// Descends into the value. Its expiry time is unchanged.
     pub fn value(&mut self) -> Edit<'_, S> {
         self.field(|it| &it.value, |it| &mut it.value)
     }
 
-    /// Gives it another deadline, shorter or longer.
+    /// Sets the expiry time, which may be earlier or later than the current one.
     ///
     /// # Errors
-    /// [`Error::Lease`] or [`Error::Exhausted`] if there is no dot.
+    /// [`Error::Lease`] or [`Error::Exhausted`] if no dot can be minted.
     pub fn expire(&mut self, deadline: Deadline) -> Result<(), Error<S::Actor>> {
         self.field(|it| &it.deadlines, |it| &mut it.deadlines).replace(Held(deadline)).map(drop)
     }
 
-    /// Removes value and deadline if the time has come; what was written concurrently stays.
+    /// Removes the value and its expiry time if it has expired at `now_ms`. Concurrent writes survive.
     ///
     /// # Errors
     /// Those of [`Edit::clear`].

@@ -1,11 +1,11 @@
-//! Flags: on or off, and who wins when both are said at once.
+//! Boolean flags: enable-wins and disable-wins.
 
 use causal::{Actor, ActorBytes, DotFun};
 
 use crate::{DotSet, Edit, Error};
 use crate::{dot_store, store_bytes};
 
-/// On while any enabling that no visible disabling has seen lives: concurrent, enable wins.
+/// An enable-wins flag. It is on while there is an enable that no visible disable has seen.
 ///
 /// ```
 /// use causal::Minter;
@@ -33,7 +33,7 @@ dot_store!(EwFlag<A: Actor> by A { live: DotSet<A> });
 store_bytes!(EwFlag<A: ActorBytes> by A, "ew-flag" { live: DotSet<A> });
 
 impl<A: Actor> EwFlag<A> {
-    /// Is it on?
+    /// Returns whether the flag is on.
     #[must_use]
     pub fn is_enabled(&self) -> bool {
         !self.live.is_empty()
@@ -41,25 +41,24 @@ impl<A: Actor> EwFlag<A> {
 }
 
 impl<A: Actor> Edit<'_, EwFlag<A>> {
-    /// Turns it on.
+    /// Turns the flag on.
     ///
     /// # Errors
-    /// [`Error::Lease`] or [`Error::Exhausted`] if there is no dot.
+    /// [`Error::Lease`] or [`Error::Exhausted`] if no dot can be minted.
     pub fn enable(&mut self) -> Result<(), Error<A>> {
         self.field(|flag| &flag.live, |flag| &mut flag.live).replace(()).map(drop)
     }
 
-    /// Turns it off.
+    /// Turns the flag off.
     ///
     /// # Errors
-    /// None today: it needs no dot.
+    /// None at present: the operation needs no dot.
     pub fn disable(&mut self) -> Result<(), Error<A>> {
         self.clear()
     }
 }
 
-/// On if something enabled it and no disabling lives that no visible enabling has seen: concurrent, disable wins.
-/// Off at first.
+/// A disable-wins flag, initially off. It is on if it was enabled and every disable has been seen by a visible enable.
 ///
 /// ```
 /// use causal::Minter;
@@ -88,7 +87,7 @@ dot_store!(DwFlag<A: Actor> by A { live: DotFun<A, bool> });
 store_bytes!(DwFlag<A: ActorBytes> by A, "dw-flag" { live: DotFun<A, bool> });
 
 impl<A: Actor> DwFlag<A> {
-    /// Is it on?
+    /// Returns whether the flag is on.
     #[must_use]
     pub fn is_enabled(&self) -> bool {
         !self.live.is_empty() && self.live.iter().all(|(_, enabled)| *enabled)
@@ -96,15 +95,15 @@ impl<A: Actor> DwFlag<A> {
 }
 
 impl<A: Actor> Edit<'_, DwFlag<A>> {
-    /// Turns it on.
+    /// Turns the flag on.
     ///
     /// # Errors
-    /// [`Error::Lease`] or [`Error::Exhausted`] if there is no dot.
+    /// [`Error::Lease`] or [`Error::Exhausted`] if no dot can be minted.
     pub fn enable(&mut self) -> Result<(), Error<A>> {
         self.field(|flag| &flag.live, |flag| &mut flag.live).replace(true).map(drop)
     }
 
-    /// Turns it off.
+    /// Turns the flag off.
     ///
     /// # Errors
     /// As [`Self::enable`].

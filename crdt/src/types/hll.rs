@@ -1,8 +1,8 @@
-//! HyperLogLog: about how many different things there were, in at most 16 KiB.
+//! HyperLogLog: an estimate of the number of distinct elements, in at most 16 KiB.
 //!
-//! 2^14 registers, each the greatest number of zeros at the end (and one) among the hashes that fell into it; the merge
-//! is the greatest of each. The estimate is Ertl's ("New cardinality estimation algorithms for HyperLogLog sketches",
-//! 2017, section 4), without tables and good at every size; its standard error is 0.81 %.
+//! Each of the 2^14 registers holds the greatest rank (trailing zeros plus one) of the hashes that map to it. A merge
+//! takes the maximum of each register. The estimator is Ertl's ("New cardinality estimation algorithms for HyperLogLog
+//! sketches", 2017, section 4). It needs no tables and works at every size, with a standard error of 0.81 %.
 
 use std::collections::BTreeMap;
 
@@ -12,13 +12,13 @@ use crate::{Entries, Lattice};
 
 const PRECISION: u32 = 14;
 const REGISTERS: usize = 1 << PRECISION;
-/// The most a register can hold: all other bits of a hash are zero.
+/// The greatest rank, reached when all remaining bits of a hash are zero.
 const MAX_RANK: u8 = (64 - PRECISION + 1) as u8;
-/// Up to so many registers in use are kept one by one; a state has one form only.
+/// The most registers in use in the sparse form. The count decides the form, so each state has only one.
 const MAX_SPARSE: usize = 1_024;
 
-/// About how many different things were added, wherever that was. Things are bytes; they are hashed with XXH3, the same
-/// everywhere.
+/// A HyperLogLog sketch, which estimates the number of distinct elements added on any replica. Elements are byte
+/// strings, hashed with XXH3 on every platform.
 ///
 /// ```
 /// use crdt::{Hll, Lattice};
@@ -48,21 +48,21 @@ impl Default for Hll {
 }
 
 impl Hll {
-    /// Adds a thing, and gives the delta: nothing, if it changed nothing. O(1).
+    /// Adds an element. Returns the delta, or `None` if the sketch did not change. O(1).
     pub fn add(&mut self, thing: &[u8]) -> Option<Self> {
         self.add_hash(xxh3_64(thing))
     }
 
-    /// Adds a thing by a 64-bit hash of the caller's choice, and gives the delta. The low 14 bits select the register.
-    /// Sketches that are joined must use the same hash function, or a thing that is in both is counted twice. O(1).
+    /// Adds an element by a 64-bit hash of the caller's choice, and returns the delta. The low 14 bits select the
+    /// register. Sketches that are joined must use the same hash function, or common elements are counted twice. O(1).
     pub fn add_hash(&mut self, hash: u64) -> Option<Self> {
         let register = (hash & (REGISTERS as u64 - 1)) as u16;
         let rank = ((hash >> PRECISION) | 1 << (64 - PRECISION)).trailing_zeros() as u8 + 1;
         self.raise(register, rank).then(|| Self { registers: Registers::Sparse(BTreeMap::from([(register, rank)])) })
     }
 
-    /// Makes a sketch of the values of its registers, in their order. `None` unless there are 16,384 of them, each at
-    /// most 51.
+    /// Builds a sketch from its register values, in order. Returns `None` unless there are 16,384 values, each at most
+    /// 51.
     ///
     /// ```
     /// let ranks = (0..16_384).map(|register| u8::from(register < 3));
@@ -80,7 +80,7 @@ impl Hll {
         (count == REGISTERS).then_some(hll)
     }
 
-    /// About how many different things were added. O(registers).
+    /// Returns the estimated number of distinct elements. O(registers).
     #[must_use]
     pub fn estimate(&self) -> u64 {
         let mut counts = [0u32; MAX_RANK as usize + 1];
@@ -125,7 +125,7 @@ impl Hll {
         is_news
     }
 
-    /// Can a register hold this?
+    /// Returns whether a register number and a rank are valid.
     pub(crate) fn is_possible(register: u16, rank: u8) -> bool {
         usize::from(register) < REGISTERS && (1..=MAX_RANK).contains(&rank)
     }
@@ -155,14 +155,14 @@ impl Lattice for Hll {
     }
 }
 
-/// Anybody may add anything, again and again.
+/// Any actor may add any element repeatedly, so no entry belongs to an actor.
 impl<A> Entries<A> for Hll {
     fn written_by(&self, _: &A) -> u64 {
         0
     }
 }
 
-/// Ertl 2017, algorithm 5: what registers that are full stand for.
+/// Ertl 2017, algorithm 5: the correction for saturated registers.
 fn tau(x: f64) -> f64 {
     if x == 0.0 || x == 1.0 {
         return 0.0;
@@ -179,7 +179,7 @@ fn tau(x: f64) -> f64 {
     }
 }
 
-/// Ertl 2017, algorithm 5: what registers that are empty stand for.
+/// Ertl 2017, algorithm 5: the correction for empty registers.
 fn sigma(x: f64) -> f64 {
     if x == 1.0 {
         return f64::INFINITY;

@@ -1,7 +1,7 @@
-//! Types that only grow: their merge is the least upper bound, and there is nothing to remove.
+//! Grow-only counters and sets, which merge by least upper bound.
 //!
-//! They need no dots, so they are small and fast; but what cannot be removed cannot be reset, so they do not nest in
-//! maps. Each entry is written by one actor: an [`Owner`] is that actor's way to write.
+//! They need no dots, so they are small and fast. They cannot be reset, so they do not nest in maps. Each counter entry
+//! is written by one actor, through an [`Owner`].
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Deref;
@@ -11,10 +11,10 @@ use causal::{Actor, MAX_COUNTER, VersionVector};
 use crate::kernel::lattice::{Entries, Lattice};
 use crate::{Error, Shortage};
 
-/// One actor's replica of a lattice. Reads go to the lattice: `owner.value()`. Not `Clone`: two of one actor would each
-/// write its entries.
+/// One actor's replica of a lattice. It dereferences to the lattice, as in `owner.value()`. It is not `Clone`, because
+/// two copies would write the same entries.
 ///
-/// Operations give the delta for the others: a small state.
+/// Operations return a delta for the other replicas, which is itself a small state.
 ///
 /// ```
 /// use crdt::{GCounter, Owner};
@@ -39,27 +39,29 @@ impl<A, L> Deref for Owner<A, L> {
 }
 
 impl<A: Actor, L: Entries<A>> Owner<A, L> {
-    /// For an actor nobody has ever been. One that may have forgotten what it wrote begins anew under another name, on
-    /// the state it still has: [`Self::recover`]. What only the old name may do nobody does then: the rights that it had of
-    /// a bounded counter are never used. Store each step before it goes anywhere, and keep the name.
+    /// Creates an empty replica for an actor that has never been used.
+    ///
+    /// An actor that may have lost writes must resume under a new name, with the state it still has
+    /// ([`Self::recover`]). The old name's rights in a bounded counter are then unusable. To keep the name, persist
+    /// each operation before sending its delta.
     #[must_use]
     pub fn new(actor: A) -> Self {
         Self { actor, state: L::default() }
     }
 
-    /// Goes on from a state that was stored, as an actor that has written to it nothing else than what is in it.
+    /// Resumes from a stored state, which must include all of this actor's writes.
     #[must_use]
     pub fn recover(actor: A, state: L) -> Self {
         Self { actor, state }
     }
 
-    /// Who writes here.
+    /// Returns this replica's actor.
     #[must_use]
     pub fn actor(&self) -> &A {
         &self.actor
     }
 
-    /// The whole state.
+    /// Returns the whole state.
     #[must_use]
     pub fn state(&self) -> &L {
         &self.state
@@ -68,8 +70,8 @@ impl<A: Actor, L: Entries<A>> Owner<A, L> {
     /// Merges a delta, or another replica's whole state.
     ///
     /// # Errors
-    /// [`Error::Amnesia`] if it knows of more of this actor than the actor does: it was restored from a copy or exists
-    /// twice. Nothing is changed then.
+    /// [`Error::Amnesia`] if `delta` holds writes of this actor that this replica lacks: the replica was restored from
+    /// a copy, or two replicas share the actor. Nothing is changed then.
     pub fn apply(&mut self, delta: &L) -> Result<(), Error<A>> {
         let (seen, minted) = (delta.written_by(&self.actor), self.state.written_by(&self.actor));
         if seen > minted {
@@ -80,7 +82,7 @@ impl<A: Actor, L: Entries<A>> Owner<A, L> {
     }
 }
 
-/// A sum of what each actor has added; cannot be reset. Each actor's total is at most 2^62 - 1.
+/// A grow-only counter, which cannot be reset. Each actor's total is at most 2^62 - 1.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct GCounter<A> {
     totals: VersionVector<A>,
@@ -122,13 +124,13 @@ impl<A: Actor> GCounter<A> {
         &self.totals
     }
 
-    /// The sum. O(actors).
+    /// Returns the sum. O(actors).
     #[must_use]
     pub fn value(&self) -> u128 {
         self.totals.iter().map(|(_, total)| u128::from(total)).sum()
     }
 
-    /// One actor's entry after it has added `amount`, alone.
+    /// Returns a counter with only `actor`'s entry, increased by `amount`.
     fn added(&self, actor: &A, amount: u64) -> Result<Self, Error<A>> {
         let total = self.totals.get(actor).checked_add(amount).filter(|total| *total <= MAX_COUNTER);
         let counter = total.ok_or(Error::Overflow)?;
@@ -138,7 +140,7 @@ impl<A: Actor> GCounter<A> {
 }
 
 impl<A: Actor> Owner<A, GCounter<A>> {
-    /// Adds, and gives the delta. O(log actors).
+    /// Adds `amount` and returns the delta. O(log actors).
     ///
     /// # Errors
     /// [`Error::Overflow`] if this actor's total would pass 2^62 - 1; nothing is changed then.
@@ -148,7 +150,7 @@ impl<A: Actor> Owner<A, GCounter<A>> {
         Ok(delta)
     }
 
-    /// Adds, for those who send whole states. O(log actors).
+    /// Adds `amount` without building a delta, for callers that send whole states. O(log actors).
     ///
     /// # Errors
     /// As [`Self::add`].
@@ -157,7 +159,7 @@ impl<A: Actor> Owner<A, GCounter<A>> {
     }
 }
 
-/// A sum of what each actor has added and taken away; cannot be reset.
+/// A counter with increments and decrements, which cannot be reset.
 ///
 /// ```
 /// use crdt::{Owner, PnCounter};
@@ -206,12 +208,12 @@ impl<A: Actor> PnCounter<A> {
         Self { added, taken }
     }
 
-    /// What was added, what was taken away.
+    /// Returns the increments and the decrements.
     pub(crate) fn sides(&self) -> (&GCounter<A>, &GCounter<A>) {
         (&self.added, &self.taken)
     }
 
-    /// The sum. O(actors).
+    /// Returns the sum. O(actors).
     #[must_use]
     pub fn value(&self) -> i128 {
         self.added.value() as i128 - self.taken.value() as i128 // 2^64 actors of 2^62 each would be needed to wrap
@@ -219,10 +221,10 @@ impl<A: Actor> PnCounter<A> {
 }
 
 impl<A: Actor> Owner<A, PnCounter<A>> {
-    /// Adds `amount`, which may be negative, and gives the delta. O(log actors).
+    /// Adds `amount`, which may be negative, and returns the delta. O(log actors).
     ///
     /// # Errors
-    /// [`Error::Overflow`] if what this actor has added, or taken away, would pass 2^62 - 1; nothing is changed then.
+    /// [`Error::Overflow`] if this actor's total increments or decrements would pass 2^62 - 1; nothing is changed then.
     pub fn add(&mut self, amount: i64) -> Result<PnCounter<A>, Error<A>> {
         let (up, down) = if amount < 0 { (0, amount.unsigned_abs()) } else { (amount.unsigned_abs(), 0) };
         let delta = PnCounter {
@@ -234,7 +236,7 @@ impl<A: Actor> Owner<A, PnCounter<A>> {
     }
 }
 
-/// A set that only grows.
+/// A grow-only set.
 ///
 /// ```
 /// use crdt::{GSet, Lattice};
@@ -274,7 +276,7 @@ impl<T: Ord + Clone> Lattice for GSet<T> {
     }
 }
 
-/// Anybody may add any element, again and again.
+/// Any actor may add any element repeatedly, so no entry belongs to an actor.
 impl<A, T: Ord + Clone> Entries<A> for GSet<T> {
     fn written_by(&self, _: &A) -> u64 {
         0
@@ -282,27 +284,28 @@ impl<A, T: Ord + Clone> Entries<A> for GSet<T> {
 }
 
 impl<T: Ord + Clone> GSet<T> {
-    /// Adds an element, and gives the delta. O(log n).
+    /// Adds an element and returns the delta. O(log n).
     pub fn add(&mut self, element: T) -> Self {
         self.elements.insert(element.clone());
         Self::from_iter([element])
     }
 
-    /// Is it there? O(log n).
+    /// Returns whether the set contains the element. O(log n).
     #[must_use]
     pub fn contains(&self, element: &T) -> bool {
         self.elements.contains(element)
     }
 
-    /// The elements, ascending.
+    /// Returns the elements, ascending.
     pub fn iter(&self) -> impl ExactSizeIterator<Item = &T> + '_ {
         self.elements.iter()
     }
 }
 
-/// A counter that never goes below zero, though nobody is asked: to take away, an actor needs rights, which are made by
-/// adding, used up by taking away, and can be handed to others. (Balegas et al. 2015.) Take it with an offset for
-/// another bound.
+/// A counter that never goes below zero, without coordination. (Balegas et al. 2015.)
+///
+/// A decrement needs rights. An actor creates rights by adding, spends them by decrementing, and can transfer them to
+/// other actors. For another lower bound, apply an offset.
 ///
 /// ```
 /// use crdt::{BoundedCounter, Error, Owner};
@@ -317,13 +320,13 @@ impl<T: Ord + Clone> GSet<T> {
 /// ```
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BoundedCounter<A> {
-    /// Rights made (from an actor to itself) and handed over, in all.
+    /// Total rights created (from an actor to itself) and transferred.
     given: Given<A>,
-    /// Rights used up, in all.
+    /// Total rights spent.
     taken: BTreeMap<A, u64>,
 }
 
-/// From whom to whom, how many rights in all.
+/// Total rights by sender and recipient.
 type Given<A> = BTreeMap<(A, A), u64>;
 
 impl<A> Default for BoundedCounter<A> {
@@ -378,7 +381,7 @@ impl<A: Actor> BoundedCounter<A> {
         (&self.given, &self.taken)
     }
 
-    /// The count: what was added less what was taken.
+    /// Returns the total added minus the total taken.
     #[must_use]
     pub fn value(&self) -> u128 {
         let made = self.given.iter().filter(|((from, to), _)| from == to).map(|(_, rights)| u128::from(*rights));
@@ -386,7 +389,7 @@ impl<A: Actor> BoundedCounter<A> {
         made.sum::<u128>().saturating_sub(taken.sum())
     }
 
-    /// How much an actor may take, as far as is known here: at least so much, if it is the own actor.
+    /// Returns the rights of an actor as known to this replica. For the replica's own actor this is a lower bound.
     #[must_use]
     pub fn rights_of(&self, actor: &A) -> u64 {
         let mut rights = 0i128;
@@ -398,7 +401,7 @@ impl<A: Actor> BoundedCounter<A> {
         u64::try_from(rights.max(0)).unwrap_or(u64::MAX)
     }
 
-    /// Who has rights, most first.
+    /// Returns the actors that hold rights, largest holder first.
     #[must_use]
     pub fn holders(&self) -> Vec<(A, u64)> {
         let actors: BTreeSet<&A> = self.given.keys().map(|(_, to)| to).collect();
@@ -410,19 +413,19 @@ impl<A: Actor> BoundedCounter<A> {
 }
 
 impl<A: Actor> Owner<A, BoundedCounter<A>> {
-    /// Adds, which gives this actor as many rights. Gives the delta.
+    /// Adds `amount`, which creates as many rights for this actor. Returns the delta.
     ///
     /// # Errors
-    /// [`Error::Overflow`] if what this actor has added in all would pass 2^64 - 1; nothing is changed then.
+    /// [`Error::Overflow`] if this actor's total additions would pass 2^64 - 1; nothing is changed then.
     pub fn add(&mut self, amount: u64) -> Result<BoundedCounter<A>, Error<A>> {
         let actor = self.actor.clone();
         self.give(actor, amount)
     }
 
-    /// Takes away, with rights of its own; gives the delta.
+    /// Subtracts `amount` by spending this actor's rights. Returns the delta.
     ///
     /// # Errors
-    /// [`Error::Rights`] if it has too few: it says how many are missing and who has some. Nothing is changed then.
+    /// [`Error::Rights`] if the actor has too few, with the shortfall and the other holders. Nothing is changed then.
     pub fn take(&mut self, amount: u64) -> Result<BoundedCounter<A>, Error<A>> {
         self.needs(amount)?;
         let taken = self.state.taken.get(&self.actor).copied().unwrap_or(0);
@@ -432,7 +435,7 @@ impl<A: Actor> Owner<A, BoundedCounter<A>> {
         Ok(delta)
     }
 
-    /// Hands rights of its own to another actor; gives the delta.
+    /// Transfers some of this actor's rights to another actor. Returns the delta.
     ///
     /// # Errors
     /// As [`Self::take`].

@@ -7,7 +7,7 @@ use crate::bytes::item::put_varint;
 use crate::bytes::lattice::LatticeBytes;
 use crate::{BoundedCounter, GCounter, GSet, Hll, PnCounter};
 
-/// Counted bytes of a version vector.
+/// A length-prefixed version vector.
 impl<A: ActorBytes> LatticeBytes for GCounter<A> {
     fn name() -> String {
         "g-counter".to_owned()
@@ -27,7 +27,7 @@ impl<A: ActorBytes> LatticeBytes for GCounter<A> {
     }
 }
 
-/// What was added, what was taken away.
+/// The increments, then the decrements.
 impl<A: ActorBytes> LatticeBytes for PnCounter<A> {
     fn name() -> String {
         "pn-counter".to_owned()
@@ -51,7 +51,7 @@ impl<A: ActorBytes> LatticeBytes for PnCounter<A> {
     }
 }
 
-/// How many, and the elements, ascending.
+/// The number of elements, then the elements, ascending.
 impl<T: ItemBytes + Ord + Clone> LatticeBytes for GSet<T> {
     fn name() -> String {
         format!("g-set({})", T::NAME)
@@ -79,8 +79,8 @@ impl<T: ItemBytes + Ord + Clone> LatticeBytes for GSet<T> {
     }
 }
 
-/// Rights given: how many entries; from whom, to whom, how many in all. Rights used up: how many entries; whose, how
-/// many.
+/// Rights given: the number of entries, then sender, recipient and total for each. Rights spent: the number of entries,
+/// then actor and total for each.
 impl<A: ActorBytes> LatticeBytes for BoundedCounter<A> {
     fn name() -> String {
         "bounded-counter".to_owned()
@@ -119,7 +119,7 @@ impl<A: ActorBytes> LatticeBytes for BoundedCounter<A> {
     }
 }
 
-/// How many registers are in use; each as an item, with what it holds.
+/// The number of registers in use, then each register's number (as an item) and rank.
 impl LatticeBytes for Hll {
     fn name() -> String {
         "hll(14,xxh3)".to_owned()

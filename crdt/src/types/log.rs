@@ -1,12 +1,14 @@
-//! A log: entries in one order everywhere, and cursors that miss nothing.
+//! A log with the same order on every replica, and cursors that miss no entry.
 
 use causal::{Actor, ActorBytes, CausalContext, DecodeError, Dot, DotFun, Hlc};
 
 use crate::types::register::Stamped;
 use crate::{DotMap, Edit, Error, dot_store};
 
-/// Entries ordered by hybrid clock, then actor. An entry that was written long ago and arrives late takes its place in
-/// the middle; a reader's [`Cursor`] says what it has read, not how far, so that it gets that one as well.
+/// A log ordered by hybrid clock, then actor.
+///
+/// An old entry that arrives late is inserted in the middle. A [`Cursor`] records which entries were read and not a
+/// position, so its reader still receives that entry.
 ///
 /// ```
 /// use causal::Minter;
@@ -29,7 +31,7 @@ pub struct Log<A, V> {
 /// By stamp, then by actor.
 pub(crate) type Entries<A, V> = DotMap<Hlc, DotMap<A, DotFun<A, Stamped<V>>>>;
 
-/// What a reader of a log has read.
+/// The set of log entries that a reader has read.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Cursor<A> {
     read: CausalContext<A>,
@@ -42,13 +44,13 @@ impl<A> Default for Cursor<A> {
 }
 
 impl<A: ActorBytes> Cursor<A> {
-    /// The canonical bytes: those of what was read, as a context.
+    /// Encodes the cursor canonically, as a causal context.
     #[must_use]
     pub fn to_bytes(&self) -> Vec<u8> {
         self.read.to_bytes()
     }
 
-    /// The cursor with these bytes.
+    /// Decodes a cursor.
     ///
     /// # Errors
     /// [`DecodeError`] for anything but the canonical bytes of a cursor.
@@ -78,12 +80,12 @@ impl<A: Actor, V: Clone + PartialEq> Log<A, V> {
         &mut self.entries
     }
 
-    /// The entries in order, each with when it was written.
+    /// Returns the entries in order, with their timestamps.
     pub fn iter(&self) -> impl DoubleEndedIterator<Item = (Hlc, &V)> + '_ {
         self.dotted(self.entries.iter()).map(|(_, stamped)| (stamped.at, &stamped.value))
     }
 
-    /// The entries from `first` to `last`, both included, in order. O(log n + entries).
+    /// Returns the entries from `first` to `last` inclusive, in order. O(log n + entries).
     pub fn between(&self, first: Hlc, last: Hlc) -> impl DoubleEndedIterator<Item = (Hlc, &V)> + '_ {
         let some = if first <= last { Some(self.entries.range(first..=last)) } else { None };
         self.dotted(some.into_iter().flatten()).map(|(_, stamped)| (stamped.at, &stamped.value))
@@ -96,7 +98,7 @@ impl<A: Actor, V: Clone + PartialEq> Log<A, V> {
         entries.flat_map(|(_, actors)| actors.iter()).flat_map(|(_, live)| live.iter())
     }
 
-    /// The entries the reader has not had yet, in order; it has had them then. O(n).
+    /// Returns the entries that the cursor has not read, in order, and marks them as read. O(n).
     pub fn read<'a>(&'a self, reader: &mut Cursor<A>) -> impl Iterator<Item = &'a V> + use<'a, A, V> {
         let unread = self.dotted(self.entries.iter()).filter(|(dot, _)| !reader.read.contains(dot));
         let news: Vec<(&Dot<A>, &V)> = unread.map(|(dot, stamped)| (dot, &stamped.value)).collect();
@@ -104,13 +106,13 @@ impl<A: Actor, V: Clone + PartialEq> Log<A, V> {
         news.into_iter().map(|(_, value)| value)
     }
 
-    /// How many entries.
+    /// Returns the number of entries.
     #[must_use]
     pub fn len(&self) -> usize {
         self.iter().count()
     }
 
-    /// Is there none?
+    /// Returns whether it is empty.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.entries.is_empty()
@@ -118,20 +120,20 @@ impl<A: Actor, V: Clone + PartialEq> Log<A, V> {
 }
 
 impl<A: Actor, V: Clone + PartialEq> Edit<'_, Log<A, V>> {
-    /// Appends an entry: it comes after all that this replica has.
+    /// Appends an entry after all entries that this replica has.
     ///
     /// # Errors
-    /// [`Error::Lease`] or [`Error::Exhausted`] if there is no dot.
+    /// [`Error::Lease`] or [`Error::Exhausted`] if no dot can be minted.
     pub fn append(&mut self, value: V) -> Result<(), Error<A>> {
         let (at, actor) = (self.now(), self.actor().clone());
         let mut entries = self.field(|log| &log.entries, |log| &mut log.entries);
         entries.at(at).at(actor).mint(|_| Stamped { at, value }).map(drop)
     }
 
-    /// Removes the entries that are here and were written before `first`; what arrives late stays until the next time.
+    /// Removes the entries with timestamps before `first`. An older entry that arrives later stays until the next trim.
     ///
     /// # Errors
-    /// None today: it needs no dot.
+    /// None at present: the operation needs no dot.
     pub fn trim(&mut self, first: Hlc) -> Result<(), Error<A>> {
         let mut entries = self.field(|log| &log.entries, |log| &mut log.entries);
         let old: Vec<_> = entries.keys().into_iter().take_while(|at| *at < first).collect();

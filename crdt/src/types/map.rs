@@ -1,12 +1,12 @@
-//! Maps to any depth: each key a type of its own.
+//! Maps whose values are replicated types, nested to any depth.
 
 use std::borrow::Borrow;
 
 use crate::{DotMap, DotStore, Edit, Error, KeyBytes, StoreBytes};
 use crate::{dot_store, store_bytes};
 
-/// A map from keys to values of any type of this crate. Removing a key resets what was seen of it; concurrent updates
-/// stay, with only their own effect.
+/// An add-wins map whose values are any dot store. Removing a key resets what the removal has seen. Concurrent updates
+/// survive, with only their own effect.
 ///
 /// ```
 /// use causal::Minter;
@@ -39,7 +39,7 @@ store_bytes!(AwMap<K, S: StoreBytes> by S::Actor, "aw-map", where [K: KeyBytes] 
 });
 
 impl<K: Ord + Clone, S: DotStore> AwMap<K, S> {
-    /// What a key holds, if anything lives there. O(log n).
+    /// Returns the value under a key, if it has visible contents. O(log n).
     #[must_use]
     pub fn get<Q: Ord + ?Sized>(&self, key: &Q) -> Option<&S>
     where
@@ -48,18 +48,18 @@ impl<K: Ord + Clone, S: DotStore> AwMap<K, S> {
         self.entries.get(key).filter(|store| store.shows())
     }
 
-    /// The keys under which something lives, ascending, with what it is.
+    /// Returns the keys that have visible contents, ascending, with their values.
     pub fn iter(&self) -> impl DoubleEndedIterator<Item = (&K, &S)> + '_ {
         self.entries.iter().filter(|(_, store)| store.shows())
     }
 
-    /// How many keys. O(n).
+    /// Returns the number of keys. O(n).
     #[must_use]
     pub fn len(&self) -> usize {
         self.iter().count()
     }
 
-    /// Is there none?
+    /// Returns whether it is empty.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.iter().next().is_none()
@@ -67,7 +67,7 @@ impl<K: Ord + Clone, S: DotStore> AwMap<K, S> {
 }
 
 impl<K: Ord + Clone, S: DotStore> Edit<'_, AwMap<K, S>> {
-    /// The value under a key, to be changed. A key is there as soon as something lives under it.
+    /// Descends into the value under a key. The key exists once its value has visible contents.
     pub fn at(&mut self, key: impl Into<K>) -> Edit<'_, S> {
         self.entries().into_at(key.into())
     }
@@ -75,8 +75,8 @@ impl<K: Ord + Clone, S: DotStore> Edit<'_, AwMap<K, S>> {
     /// Removes a key, with everything seen under it. O(log n + what is removed).
     ///
     /// # Errors
-    /// [`Error::Lease`] or [`Error::Exhausted`] if a dot is needed (a counter has to remember its reset) and there is
-    /// none.
+    /// [`Error::Lease`] or [`Error::Exhausted`] if a dot is needed (a counter records its reset) and none can be
+    /// minted.
     pub fn remove(&mut self, key: impl Into<K>) -> Result<(), Error<S::Actor>> {
         self.entries().at(key.into()).clear()
     }

@@ -1,17 +1,17 @@
-//! Registers: what a place says when several have written there.
+//! Registers: multi-value, last-writer-wins, maximum and minimum.
 
 use causal::{Actor, ActorBytes, Dot, DotFun, Hlc};
 
 use crate::{Edit, Error, ItemBytes, Payload};
 use crate::{dot_store, store_bytes};
 
-/// A value as a payload.
+/// A payload that holds a plain value.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Held<V>(pub(crate) V);
 
 impl<A, V: Clone + PartialEq> Payload<A> for Held<V> {}
 
-/// Keeps every write that no other write has seen: the siblings.
+/// A multi-value register. It keeps as siblings all writes that no other write has seen.
 ///
 /// ```
 /// use causal::Minter;
@@ -42,29 +42,29 @@ store_bytes!(MvRegister<A: ActorBytes, V> by A, "mv-register", where [V: ItemByt
 });
 
 impl<A: Actor, V> MvRegister<A, V> {
-    /// The siblings, by ascending dot.
+    /// Returns the siblings, by ascending dot.
     pub fn values(&self) -> impl ExactSizeIterator<Item = &V> + '_ {
         self.live.iter().map(|(_, held)| &held.0)
     }
 
-    /// The siblings with the dots of their writes, ascending.
+    /// Returns the siblings with their dots, ascending.
     pub fn siblings(&self) -> impl ExactSizeIterator<Item = (&Dot<A>, &V)> + '_ {
         self.live.iter().map(|(dot, held)| (dot, &held.0))
     }
 }
 
 impl<A: Actor, V: Clone + PartialEq> Edit<'_, MvRegister<A, V>> {
-    /// Replaces every value that is here.
+    /// Writes a value, replacing all siblings.
     ///
     /// # Errors
-    /// [`Error::Lease`] or [`Error::Exhausted`] if there is no dot.
+    /// [`Error::Lease`] or [`Error::Exhausted`] if no dot can be minted.
     pub fn write(&mut self, value: V) -> Result<(), Error<A>> {
         let mut live = self.field(|register| &register.live, |register| &mut register.live);
         live.replace(Held(value)).map(drop)
     }
 }
 
-/// A value and when it was written.
+/// A payload that holds a value and its timestamp.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Stamped<V> {
     pub(crate) at: Hlc,
@@ -82,8 +82,8 @@ pub(crate) fn last<A: Actor, V>(live: &DotFun<A, Stamped<V>>) -> Option<&Stamped
     live.iter().max_by_key(|(dot, stamped)| (stamped.at, *dot)).map(|(_, stamped)| stamped)
 }
 
-/// Shows the write with the greatest hybrid clock reading, then the greatest actor. A write that has seen another
-/// replaces it, whatever their clocks say; clocks decide between concurrent ones only.
+/// A last-writer-wins register. Among concurrent writes the greatest hybrid clock timestamp wins, then the greatest
+/// actor. A write that has seen another replaces it, whatever their timestamps.
 ///
 /// ```
 /// use causal::Minter;
@@ -113,13 +113,13 @@ store_bytes!(LwwRegister<A: ActorBytes, V> by A, "lww-register", where [V: ItemB
 });
 
 impl<A: Actor, V> LwwRegister<A, V> {
-    /// The value written last, if any was.
+    /// Returns the winning value, if any.
     #[must_use]
     pub fn value(&self) -> Option<&V> {
         last(&self.live).map(|stamped| &stamped.value)
     }
 
-    /// When it was written.
+    /// Returns the timestamp of the winning value.
     #[must_use]
     pub fn at(&self) -> Option<Hlc> {
         last(&self.live).map(|stamped| stamped.at)
@@ -127,10 +127,10 @@ impl<A: Actor, V> LwwRegister<A, V> {
 }
 
 impl<A: Actor, V: Clone + PartialEq> Edit<'_, LwwRegister<A, V>> {
-    /// Replaces what is here.
+    /// Writes a value, replacing the current one.
     ///
     /// # Errors
-    /// [`Error::Lease`] or [`Error::Exhausted`] if there is no dot.
+    /// [`Error::Lease`] or [`Error::Exhausted`] if no dot can be minted.
     pub fn write(&mut self, value: V) -> Result<(), Error<A>> {
         let stamped = Stamped { at: self.now(), value };
         let mut live = self.field(|register| &register.live, |register| &mut register.live);
@@ -157,7 +157,7 @@ macro_rules! extreme_register {
         store_bytes!($name<A: ActorBytes, V> by A, $title, where [V: ItemBytes + Clone + Ord] { live: DotFun<A, Held<V>> });
 
         impl<A: Actor, V: Ord> $name<A, V> {
-            /// The value, if any was written.
+            /// Returns the value, if any.
             #[must_use]
             pub fn value(&self) -> Option<&V> {
                 self.live.iter().map(|(_, held)| &held.0).$best()
@@ -165,15 +165,17 @@ macro_rules! extreme_register {
         }
 
         impl<A: Actor, V: Clone + Ord> Edit<'_, $name<A, V>> {
-            /// Writes a value. It replaces those that it outdoes; one that does not change what is shown is kept behind
-            /// it, for a removal may come that has seen the one shown and not this one. So values that come ever worse
-            /// are all kept, and each write costs as many; whoever wants a bound writes only what is better.
+            /// Writes a value, replacing those that are no better.
+            ///
+            /// A worse value is kept hidden, because a removal may have seen the visible value but not this one. A
+            /// series of ever worse values is therefore kept in full, and each write takes time linear in its length.
+            /// To bound this, write only better values.
             ///
             /// # Errors
-            /// [`Error::Lease`] or [`Error::Exhausted`] if there is no dot.
+            /// [`Error::Lease`] or [`Error::Exhausted`] if no dot can be minted.
             pub fn write(&mut self, value: V) -> Result<(), Error<A>> {
                 let mut live = self.field(|register| &register.live, |register| &mut register.live);
-                let new = live.mint(|_| Held(value.clone()))?; // before anything is discarded: half a step is no step
+                let new = live.mint(|_| Held(value.clone()))?; // first, so that a failure discards nothing
                 live.discard(|dot, held| *dot != new && held.0 $not_better value);
                 Ok(())
             }
@@ -182,7 +184,7 @@ macro_rules! extreme_register {
 }
 
 extreme_register!(
-    /// Shows the greatest value written and not removed.
+    /// A register that reads as the greatest value written and not removed.
     ///
     /// ```
     /// use causal::Minter;
@@ -197,7 +199,7 @@ extreme_register!(
 );
 
 extreme_register!(
-    /// Shows the smallest value written and not removed. See [`MaxRegister`].
+    /// A register that reads as the smallest value written and not removed. See [`MaxRegister`].
     ///
     /// ```
     /// use causal::Minter;

@@ -1,4 +1,4 @@
-//! Sets, and who wins when an element is added and removed at once.
+//! Sets: add-wins, remove-wins and last-writer-wins.
 
 use std::borrow::Borrow;
 
@@ -7,7 +7,7 @@ use causal::{Actor, ActorBytes, DotFun};
 use crate::types::register::{Stamped, last};
 use crate::{DotMap, DotSet, Edit, Error, KeyBytes, dot_store, store_bytes};
 
-/// An element is in it while any add of it lives that no visible removal has seen: concurrent, add wins.
+/// An add-wins set. It contains an element while there is an add of it that no visible removal has seen.
 ///
 /// ```
 /// use causal::Minter;
@@ -36,12 +36,12 @@ dot_store!(AwSet<A: Actor, T> by A, where [T: Ord + Clone] { adds: DotMap<T, Dot
 store_bytes!(AwSet<A: ActorBytes, T> by A, "aw-set", where [T: KeyBytes] { adds: DotMap<T, DotSet<A>> });
 
 impl<A: Actor, T: Ord + Clone> AwSet<A, T> {
-    /// The elements, ascending.
+    /// Returns the elements, ascending.
     pub fn iter(&self) -> impl ExactSizeIterator<Item = &T> + DoubleEndedIterator + '_ {
         self.adds.iter().map(|(element, _)| element)
     }
 
-    /// Is the element in the set? O(log n).
+    /// Returns whether the set contains the element. O(log n).
     #[must_use]
     pub fn contains<Q: Ord + ?Sized>(&self, element: &Q) -> bool
     where
@@ -50,13 +50,13 @@ impl<A: Actor, T: Ord + Clone> AwSet<A, T> {
         self.adds.get(element).is_some()
     }
 
-    /// How many elements.
+    /// Returns the number of elements.
     #[must_use]
     pub fn len(&self) -> usize {
         self.adds.len()
     }
 
-    /// Is there none?
+    /// Returns whether it is empty.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.adds.is_empty()
@@ -67,7 +67,7 @@ impl<A: Actor, T: Ord + Clone> Edit<'_, AwSet<A, T>> {
     /// Adds an element. O(log n), and the delta is O(1).
     ///
     /// # Errors
-    /// [`Error::Lease`] or [`Error::Exhausted`] if there is no dot.
+    /// [`Error::Lease`] or [`Error::Exhausted`] if no dot can be minted.
     pub fn add(&mut self, element: impl Into<T>) -> Result<(), Error<A>> {
         self.field(|set| &set.adds, |set| &mut set.adds).at(element.into()).replace(()).map(drop)
     }
@@ -75,13 +75,13 @@ impl<A: Actor, T: Ord + Clone> Edit<'_, AwSet<A, T>> {
     /// Removes an element. O(log n).
     ///
     /// # Errors
-    /// None today: it needs no dot.
+    /// None at present: the operation needs no dot.
     pub fn remove(&mut self, element: impl Into<T>) -> Result<(), Error<A>> {
         self.field(|set| &set.adds, |set| &mut set.adds).at(element.into()).clear()
     }
 }
 
-/// An element is in it if it was added and no removal lives that no visible add has seen: concurrent, remove wins. A
+/// A remove-wins set. It contains an element if it was added and every removal of it has been seen by a visible add. A
 /// removal leaves a dot behind until an add has seen it.
 ///
 /// ```
@@ -96,7 +96,7 @@ impl<A: Actor, T: Ord + Clone> Edit<'_, AwSet<A, T>> {
 /// ```
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RwSet<A, T> {
-    /// Adds (true) and removals (false) that nothing has seen.
+    /// Adds (true) and removals (false) that no later operation has seen.
     said: DotMap<T, DotFun<A, bool>>,
 }
 
@@ -116,12 +116,12 @@ fn stays<A: Actor>(said: &DotFun<A, bool>) -> bool {
 }
 
 impl<A: Actor, T: Ord + Clone> RwSet<A, T> {
-    /// The elements, ascending.
+    /// Returns the elements, ascending.
     pub fn iter(&self) -> impl Iterator<Item = &T> + '_ {
         self.said.iter().filter(|(_, said)| stays(said)).map(|(element, _)| element)
     }
 
-    /// Is the element in the set? O(log n).
+    /// Returns whether the set contains the element. O(log n).
     #[must_use]
     pub fn contains<Q: Ord + ?Sized>(&self, element: &Q) -> bool
     where
@@ -135,12 +135,12 @@ impl<A: Actor, T: Ord + Clone> Edit<'_, RwSet<A, T>> {
     /// Adds an element. O(log n), and the delta is O(1).
     ///
     /// # Errors
-    /// [`Error::Lease`] or [`Error::Exhausted`] if there is no dot.
+    /// [`Error::Lease`] or [`Error::Exhausted`] if no dot can be minted.
     pub fn add(&mut self, element: impl Into<T>) -> Result<(), Error<A>> {
         self.field(|set| &set.said, |set| &mut set.said).at(element.into()).replace(true).map(drop)
     }
 
-    /// Removes an element, also one that is not here yet but may be added elsewhere at this moment. O(log n).
+    /// Removes an element. This also wins over a concurrent add that this replica has not received. O(log n).
     ///
     /// # Errors
     /// As [`Self::add`].
@@ -149,8 +149,8 @@ impl<A: Actor, T: Ord + Clone> Edit<'_, RwSet<A, T>> {
     }
 }
 
-/// What was said last of an element holds: by causality, and between concurrent ones by hybrid clock, then actor. A
-/// removal leaves a dot behind.
+/// A last-writer-wins set. The last add or removal of an element decides: by causality, then hybrid clock, then actor.
+/// A removal leaves a dot behind.
 ///
 /// ```
 /// use causal::Minter;
@@ -180,13 +180,13 @@ store_bytes!(LwwSet<A: ActorBytes, T> by A, "lww-set", where [T: KeyBytes] {
 });
 
 impl<A: Actor, T: Ord + Clone> LwwSet<A, T> {
-    /// The elements, ascending.
+    /// Returns the elements, ascending.
     pub fn iter(&self) -> impl Iterator<Item = &T> + '_ {
         let added = |said: &DotFun<A, Stamped<bool>>| last(said).is_some_and(|stamped| stamped.value);
         self.said.iter().filter(move |(_, said)| added(said)).map(|(element, _)| element)
     }
 
-    /// Is the element in the set? O(log n).
+    /// Returns whether the set contains the element. O(log n).
     #[must_use]
     pub fn contains<Q: Ord + ?Sized>(&self, element: &Q) -> bool
     where
@@ -200,7 +200,7 @@ impl<A: Actor, T: Ord + Clone> Edit<'_, LwwSet<A, T>> {
     /// Adds an element. O(log n), and the delta is O(1).
     ///
     /// # Errors
-    /// [`Error::Lease`] or [`Error::Exhausted`] if there is no dot.
+    /// [`Error::Lease`] or [`Error::Exhausted`] if no dot can be minted.
     pub fn add(&mut self, element: impl Into<T>) -> Result<(), Error<A>> {
         self.say(element.into(), true)
     }

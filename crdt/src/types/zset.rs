@@ -9,8 +9,8 @@ use causal::{Actor, CausalContext, Dot, DoubleSpentDot, Hlc};
 use crate::sequence::rope::{Item, Place, Rope};
 use crate::{DotMap, DotStore, Edit, Error, Num};
 
-/// Members, each with a score that is set or added to ([`Num`]), in the order of their scores and then of themselves.
-/// A removal resets what it has seen of the score: concurrent with adding 2 it leaves a score of 2.
+/// A sorted set, ordered by score and then by member. Each score is a [`Num`], which can be set or incremented. A
+/// removal resets what it has seen of the score, so a concurrent increment by 2 leaves a score of 2.
 ///
 /// ```
 /// use causal::Minter;
@@ -28,7 +28,7 @@ use crate::{DotMap, DotStore, Edit, Error, Num};
 #[derive(Clone, Debug)]
 pub struct ZSet<A: Actor, M: Clone> {
     scores: DotMap<M, Num<A>>,
-    /// The members that show, in order. Only states keep it: a delta has none.
+    /// The visible members, in order. Empty in a delta.
     order: Rope<Scored<M>>,
 }
 
@@ -66,7 +66,7 @@ impl<A: Actor, M: Ord + Clone> PartialEq for ZSet<A, M> {
 impl<A: Actor, M: Ord + Clone> Eq for ZSet<A, M> {}
 
 impl<A: Actor, M: Ord + Clone> ZSet<A, M> {
-    /// The score of a member. O(log n).
+    /// Returns the score of a member. O(log n).
     #[must_use]
     pub fn score<Q: Ord + ?Sized>(&self, member: &Q) -> Option<i64>
     where
@@ -75,7 +75,7 @@ impl<A: Actor, M: Ord + Clone> ZSet<A, M> {
         self.scores.get(member).and_then(Num::value)
     }
 
-    /// How many members come before this one. O(log n).
+    /// Returns the number of members before this one. O(log n).
     #[must_use]
     pub fn rank<Q: Ord + ?Sized>(&self, member: &Q) -> Option<usize>
     where
@@ -85,31 +85,31 @@ impl<A: Actor, M: Ord + Clone> ZSet<A, M> {
         Some(self.order.rank(self.place(score, member)?))
     }
 
-    /// How many members.
+    /// Returns the number of members.
     #[must_use]
     pub fn len(&self) -> usize {
         self.order.weight()
     }
 
-    /// Is there none?
+    /// Returns whether it is empty.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
 
-    /// The members with their scores, in order.
+    /// Returns the members with their scores, in order.
     pub fn iter(&self) -> impl Iterator<Item = (&M, i64)> + Clone + '_ {
         self.order.iter().map(|scored| (&scored.member, scored.score))
     }
 
-    /// The members of a range of ranks, or of as much of it as there is. O(log n + members).
+    /// Returns the members in a range of ranks, clamped to the set. O(log n + members).
     pub fn by_rank(&self, ranks: Range<usize>) -> impl Iterator<Item = (&M, i64)> + Clone + '_ {
         let first = self.order.find(ranks.start).map(|(place, _)| place);
         let count = if first.is_some() { ranks.len() } else { 0 };
         self.order.iter_from(first).take(count).map(|scored| (&scored.member, scored.score))
     }
 
-    /// The members of a range of scores. O(log n + members).
+    /// Returns the members in a range of scores. O(log n + members).
     pub fn by_score(&self, scores: impl RangeBounds<i64>) -> impl Iterator<Item = (&M, i64)> + '_ {
         use std::ops::Bound::{Excluded, Included, Unbounded};
         let first = match scores.start_bound() {
@@ -127,14 +127,14 @@ impl<A: Actor, M: Ord + Clone> ZSet<A, M> {
         members.map(|scored| (&scored.member, scored.score))
     }
 
-    /// Of a state.
+    /// Builds the set of a state, with its order.
     pub(crate) fn sorted(scores: DotMap<M, Num<A>>) -> Self {
         let mut set = Self::touching(scores);
         set.sort();
         set
     }
 
-    /// Of a delta.
+    /// Builds the set of a delta, without an order.
     pub(crate) fn touching(scores: DotMap<M, Num<A>>) -> Self {
         Self { scores, order: Rope::default() }
     }
@@ -143,7 +143,7 @@ impl<A: Actor, M: Ord + Clone> ZSet<A, M> {
         &self.scores
     }
 
-    /// The scores alone: the order is in records.
+    /// Returns the scores for loading. The order is loaded from its own records.
     pub(crate) fn scores_mut(&mut self) -> &mut DotMap<M, Num<A>> {
         &mut self.scores
     }
@@ -163,7 +163,7 @@ impl<A: Actor, M: Ord + Clone> ZSet<A, M> {
         self.order.search(|scored| (scored.score, scored.member.borrow()) < (score, member))
     }
 
-    /// Puts a member whose score may have changed to its place.
+    /// Repositions a member whose score may have changed.
     fn move_from(&mut self, before: Option<i64>, member: &M) {
         let after = self.score(member);
         if before == after {
@@ -178,7 +178,7 @@ impl<A: Actor, M: Ord + Clone> ZSet<A, M> {
         }
     }
 
-    /// How many members come before this score and member, whether it is there or not.
+    /// Counts the members before this score and member, whether or not it is in the set.
     fn members_before(&self, score: i64, member: &M) -> usize {
         self.place(score, member).map_or(self.len(), |place| self.order.rank(place))
     }
@@ -226,7 +226,7 @@ impl<A: Actor, M: Ord + Clone> DotStore for ZSet<A, M> {
         self.scores.group(own, &other.scores, theirs);
     }
 
-    /// (In records, scores may be elsewhere of which the order knows.)
+    /// In a stored set, the order may include members whose scores are not loaded.
     fn is_bottom(&self) -> bool {
         self.scores.is_bottom() && self.order.is_empty()
     }
@@ -257,10 +257,10 @@ impl<A: Actor, M: Ord + Clone> DotStore for ZSet<A, M> {
 }
 
 impl<A: Actor, M: Ord + Clone> Edit<'_, ZSet<A, M>> {
-    /// Sets the score of a member, in place of what it is here. O(log n).
+    /// Sets the score of a member, replacing the current one. O(log n).
     ///
     /// # Errors
-    /// [`Error::Lease`] or [`Error::Exhausted`] if there is no dot.
+    /// [`Error::Lease`] or [`Error::Exhausted`] if no dot can be minted.
     pub fn set(&mut self, member: impl Into<M>, score: i64) -> Result<(), Error<A>> {
         self.numbers().at(member.into()).set(score)
     }
@@ -276,17 +276,17 @@ impl<A: Actor, M: Ord + Clone> Edit<'_, ZSet<A, M>> {
     /// Removes a member. O(log n).
     ///
     /// # Errors
-    /// As [`Self::set`]: to have removed increments has to be remembered.
+    /// As [`Self::set`], because a removal of increments needs a dot.
     pub fn remove(&mut self, member: impl Into<M>) -> Result<(), Error<A>> {
         self.numbers().at(member.into()).clear()
     }
 
-    /// The score of a member now, this edit's steps included. O(log n).
+    /// Returns the score of a member, including this edit's changes. O(log n).
     pub fn score(&mut self, member: impl Into<M>) -> Option<i64> {
         self.numbers().at(member.into()).value()
     }
 
-    /// How many members come before this one now. O(log n), and the members this edit has touched.
+    /// Returns the number of members before this one. O(log n), plus a step for each member this edit has touched.
     pub fn rank(&mut self, member: impl Into<M>) -> Option<usize> {
         let member = member.into();
         let score = self.score(member.clone())?;
@@ -300,8 +300,8 @@ impl<A: Actor, M: Ord + Clone> Edit<'_, ZSet<A, M>> {
         Some(rank)
     }
 
-    /// The members of a range of ranks, or of as much of it as there is, with their scores. O(log n + members) if this
-    /// edit has not changed any score; otherwise it looks at all.
+    /// Returns the members in a range of ranks, clamped to the set, with their scores. O(log n + members) if this edit
+    /// has changed no score; otherwise it visits all members.
     pub fn by_rank(&mut self, ranks: Range<usize>) -> Vec<(M, i64)> {
         let cloned = |(member, score): (&M, i64)| (member.clone(), score);
         let touched: Vec<M> = self.delta.scores.keys().cloned().collect();
@@ -317,7 +317,7 @@ impl<A: Actor, M: Ord + Clone> Edit<'_, ZSet<A, M>> {
         base.by_rank(ranks).map(cloned).collect()
     }
 
-    /// How many members there are now. O(the members this edit has touched).
+    /// Returns the number of members, including this edit's changes. O(members this edit has touched).
     pub fn len(&mut self) -> usize {
         let touched: Vec<M> = self.delta.scores.keys().cloned().collect();
         let mut len = self.base.map_or(0, ZSet::len);
@@ -328,7 +328,7 @@ impl<A: Actor, M: Ord + Clone> Edit<'_, ZSet<A, M>> {
         len
     }
 
-    /// Is there none?
+    /// Returns whether it is empty.
     pub fn is_empty(&mut self) -> bool {
         self.len() == 0
     }

@@ -1,4 +1,4 @@
-//! The peers of the bars for sequences and text. The bars run this in a process of its own:
+//! Measures the peer libraries for the sequence and text targets. The `targets` benchmark runs it as a child process:
 //!
 //! ```text
 //! peers trace                    the trace: "at deleted inserted" for each edit, ended by a zero byte
@@ -6,9 +6,9 @@
 //! peers text-edit NAME ROUNDS    nanoseconds per edit, bytes of the file, microseconds to load it; a line for each round
 //! ```
 //!
-//! The trace is the one of the automerge paper (Kleppmann, Beresford 2017): 259,778 edits of one character by one
-//! author, 104,852 characters in the end. No crate exports it; `loro-internal`, which `loro` is made of, ships it with
-//! its own benchmarks, and that file is read.
+//! The trace is from the automerge paper (Kleppmann, Beresford 2017): 259,778 single-character edits by one author,
+//! leaving 104,852 characters. No crate exports it, so it is read from the benchmark files of `loro-internal`, a
+//! dependency of `loro`.
 
 use std::fs::File;
 use std::io::BufReader;
@@ -163,7 +163,7 @@ fn automerge_text_edit(edits: &[Edit]) -> TextRun {
     TextRun { edit, load, bytes: file.len(), text }
 }
 
-/// A transaction for each edit: in one for all, this peer takes minutes.
+/// Uses one transaction per edit, because yrs takes minutes with a single transaction.
 fn yrs_text_edit(edits: &[Edit]) -> TextRun {
     let doc = Doc::new();
     let text = doc.get_or_insert_text("text");
@@ -189,7 +189,7 @@ fn yrs_text_edit(edits: &[Edit]) -> TextRun {
     TextRun { edit, load, bytes: file.len(), text }
 }
 
-/// This peer knows no commits: every operation is on its own.
+/// diamond-types has no commits: every operation stands alone.
 fn diamond_text_edit(edits: &[Edit]) -> TextRun {
     let mut doc = ListCRDT::new();
     let agent = doc.get_or_create_agent_id("user");
@@ -241,11 +241,11 @@ fn main() {
             let (edits, end) = trace();
             for _ in 0..rounds() {
                 let run = edit(&edits);
-                assert_eq!(run.text, end, "the text is another one");
+                assert_eq!(run.text, end, "unexpected final text");
                 let each = run.edit.as_nanos() as f64 / edits.len() as f64;
                 println!("{each} {} {}", run.bytes, run.load.as_nanos() as f64 / 1_000.0);
             }
         }
-        _ => panic!("see the top of this file"),
+        _ => panic!("usage: peers trace | peers seq-insert NAME ROUNDS | peers text-edit NAME ROUNDS"),
     }
 }

@@ -1,4 +1,4 @@
-//! Where the nodes of a rope are: all in memory, or some of them, the others in records.
+//! Node storage for a rope: either all nodes in memory, or a loaded subset of stored nodes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Mutex, PoisonError};
@@ -6,7 +6,7 @@ use std::sync::{Mutex, PoisonError};
 /// No node.
 pub(super) const NONE: u32 = u32::MAX;
 
-/// How many numbers of dropped nodes are remembered, to be given out again. Others never are: there are four billion.
+/// The most freed node numbers kept for reuse. Others are never reused, which 32-bit numbers can afford.
 const MAX_FREE: usize = 64;
 
 /// Nodes by number.
@@ -16,28 +16,28 @@ pub(super) enum Pages<N> {
     Part(Box<Part<N>>),
 }
 
-/// Nodes of which some are here. One that is not reads as a blank, and is noted as missing: what comes of it counts for
-/// nothing, and has to be done again when it is here.
+/// A partly loaded set of nodes. A node that is not loaded reads as blank and is recorded as missing. The operation's
+/// result is then invalid, and it must be retried after loading the node.
 #[derive(Debug)]
 pub(super) struct Part<N> {
     here: BTreeMap<u32, N>,
-    /// Those that are new, not as their record says, or gone.
+    /// Nodes that are new, modified or freed.
     changed: BTreeSet<u32>,
     missing: Mutex<BTreeSet<u32>>,
     blank: N,
     bounds: Bounds,
 }
 
-/// Which numbers are in use.
+/// The range of node numbers in use.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Bounds {
-    /// No number from here on ever was.
+    /// The first number that has never been used.
     pub(super) end: u32,
-    /// Some of those that are not in use any more.
+    /// Some of the freed numbers.
     pub(super) free: Vec<u32>,
 }
 
-/// What is missed in the copy is missed there.
+/// A clone starts with no nodes recorded as missing.
 impl<N: Clone> Clone for Part<N> {
     fn clone(&self) -> Self {
         Self {
@@ -71,7 +71,7 @@ impl<N> Part<N> {
 }
 
 impl<N: Default> Pages<N> {
-    /// Nodes that are all in records.
+    /// Creates a set of stored nodes, none of them loaded.
     pub(super) fn elsewhere(bounds: Bounds) -> Self {
         Self::Part(Box::new(Part {
             here: BTreeMap::new(),
@@ -90,7 +90,7 @@ impl<N: Default> Pages<N> {
         }
     }
 
-    /// The node, if it is here: nobody misses it if not.
+    /// Returns a loaded node, without recording an absent one as missing.
     pub(super) fn peek(&self, number: u32) -> Option<&N> {
         match self {
             Pages::All { nodes, .. } => nodes.get(number as usize),
@@ -98,7 +98,7 @@ impl<N: Default> Pages<N> {
         }
     }
 
-    /// A node that there is.
+    /// Returns a node that must exist, or a blank if it is not loaded.
     pub(super) fn at(&self, number: u32) -> &N {
         match self {
             Pages::All { nodes, .. } => &nodes[number as usize],
@@ -142,7 +142,7 @@ impl<N: Default> Pages<N> {
         }
     }
 
-    /// Gives a node a number.
+    /// Adds a node and returns its number.
     pub(super) fn allot(&mut self, node: N) -> u32 {
         match self {
             Pages::All { nodes, free } => {
@@ -179,7 +179,7 @@ impl<N: Default> Pages<N> {
         }
     }
 
-    /// Has something been looked for that is not here?
+    /// Returns whether any node is recorded as missing.
     pub(super) fn is_short(&self) -> bool {
         match self {
             Pages::All { .. } => false,
@@ -187,15 +187,15 @@ impl<N: Default> Pages<N> {
         }
     }
 
-    /// Notes nodes as missing that will be looked for next; as many as are here already, so that whoever goes through
-    /// all of them does not come back for each.
+    /// Records upcoming nodes as missing, up to as many as are already loaded, so that a scan does not retry for each
+    /// node.
     pub(super) fn want(&self, numbers: impl Iterator<Item = u32>) {
         if let Pages::Part(part) = self {
             numbers.take(part.here.len()).filter(|number| !part.here.contains_key(number)).for_each(|it| part.miss(it));
         }
     }
 
-    /// Notes as missing those of these that are not here.
+    /// Records as missing the given nodes that are not loaded.
     pub(super) fn foresee(&self, numbers: impl Iterator<Item = u32>) {
         if let Pages::Part(part) = self {
             numbers.for_each(|number| {
@@ -204,7 +204,7 @@ impl<N: Default> Pages<N> {
         }
     }
 
-    /// A node as its record says.
+    /// Adds a node loaded from its record.
     pub(super) fn arrive(&mut self, number: u32, node: N) {
         if let Pages::Part(part) = self {
             part.missing.get_mut().unwrap_or_else(PoisonError::into_inner).remove(&number);
@@ -212,7 +212,7 @@ impl<N: Default> Pages<N> {
         }
     }
 
-    /// Visits what is not as the records say: nodes that have changed, and numbers of those that are gone.
+    /// Visits the nodes that differ from their records, with `None` for a freed node.
     pub(super) fn each_change(&self, mut visit: impl FnMut(u32, Option<&N>)) {
         match self {
             Pages::All { nodes, free } => {
@@ -224,14 +224,14 @@ impl<N: Default> Pages<N> {
         }
     }
 
-    /// Visits the numbers of those that were looked for in vain.
+    /// Visits the numbers of the nodes recorded as missing.
     pub(super) fn each_missing(&self, visit: impl FnMut(u32)) {
         if let Pages::Part(part) = self {
             part.missing.lock().unwrap_or_else(PoisonError::into_inner).iter().copied().for_each(visit);
         }
     }
 
-    /// Which numbers are in use.
+    /// Returns the range of node numbers in use.
     pub(super) fn bounds(&self) -> Bounds {
         match self {
             Pages::All { nodes, free } => {

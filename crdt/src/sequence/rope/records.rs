@@ -1,4 +1,4 @@
-//! A rope in records: one for each node, and a head that the owner keeps.
+//! The stored form of a rope: one record per node, and a head that the rope's owner stores.
 //!
 //! ```text
 //! head:     root, height, first leaf, weight, bounds of leaves, bounds of branches        each a varint; node numbers + 1
@@ -8,7 +8,7 @@
 //! 2 number:4     sum:4, parent, (node, weight, first item) ..                             a branch
 //! ```
 //!
-//! Nodes point at each other: so each has a checksum, over its kind and number as well, and a damaged one is refused.
+//! Nodes refer to each other, so each has a checksum that also covers its kind and number. A damaged node is rejected.
 
 use causal::{DecodeError, Reader, Reason};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
@@ -23,7 +23,7 @@ pub(crate) const HEAD: u8 = 0;
 const LEAF: u8 = 1;
 const BRANCH: u8 = 2;
 
-/// An item that has bytes.
+/// An item that can be encoded in a node's record.
 pub(crate) trait PageItem: Item {
     fn write(&self, out: &mut Vec<u8>);
     fn read(from: &mut Reader<'_>) -> Result<Self, DecodeError>
@@ -33,12 +33,12 @@ pub(crate) trait PageItem: Item {
     fn read_key(from: &mut Reader<'_>) -> Result<Self::Key, DecodeError>;
 }
 
-/// A record that says whether it is whole: the checksum of what it is of, and of what is in it, and that.
+/// Builds a record: a checksum of the kind, number and body, then the body.
 pub(crate) fn checked(kind: u8, number: u32, body: &[u8]) -> Vec<u8> {
     [&checksum(kind, number, body), body].concat()
 }
 
-/// What is in a record that is whole.
+/// Verifies a record's checksum and returns a reader of its body.
 pub(crate) fn check(kind: u8, number: u32, record: &[u8]) -> Result<Reader<'_>, DecodeError> {
     let mut from = Reader::new(record);
     let sum: [u8; 4] = from.array()?;
@@ -57,7 +57,7 @@ impl<T: PageItem> Rope<T> {
         checked(HEAD, 0, &head)
     }
 
-    /// The rope with this head, of whose nodes none is here.
+    /// Builds a rope from its head record, with no nodes loaded.
     pub(crate) fn from_head_record(record: &[u8]) -> Result<Self, DecodeError> {
         Self::read_head(&mut check(HEAD, 0, record)?, MAX_FANOUT)
     }
@@ -75,7 +75,7 @@ impl<T: PageItem> Rope<T> {
         }
     }
 
-    /// The rope with this head, of whose nodes none is here.
+    /// Reads a head and builds its rope, with no nodes loaded.
     pub(crate) fn read_head(from: &mut Reader<'_>, max_items: usize) -> Result<Self, DecodeError> {
         let (root, height, first) = (link(from)?, small(from)?, link(from)?);
         let weight = usize::try_from(from.varint()?).map_err(|_| from.refuse(Reason::Overflow))?;
@@ -85,7 +85,7 @@ impl<T: PageItem> Rope<T> {
         Ok(Self { leaves, branches, root, height, first, weight, max_items })
     }
 
-    /// Visits the nodes whose records are not as the nodes are, or those that are missing here.
+    /// Visits the changed nodes or the missing nodes, as `wanted` says.
     pub(crate) fn unload(&self, wanted: Wanted, path: &mut Vec<u8>, visit: &mut Visit<'_>) {
         if wanted == Wanted::Missing {
             self.leaves.each_missing(|number| visit_node(path, LEAF, number, Place::Missing, visit));
@@ -100,7 +100,7 @@ impl<T: PageItem> Rope<T> {
         });
     }
 
-    /// Takes in the record of a node.
+    /// Loads a node from its record.
     pub(crate) fn load(&mut self, path: &mut Reader<'_>, record: &[u8]) -> Result<(), DecodeError> {
         if !self.is_in_records() {
             return Err(path.refuse(Reason::Damaged)); // there is no head
@@ -157,12 +157,12 @@ impl<T: PageItem> Rope<T> {
 }
 
 impl<T: Item> Rope<T> {
-    /// Are its nodes in records, but for those that are here?
+    /// Returns whether the rope is stored, and so may be only partly loaded.
     pub(crate) fn is_in_records(&self) -> bool {
         matches!(self.leaves, Pages::Part(_))
     }
 
-    /// An empty one for records.
+    /// Creates an empty rope with the leaf size of a stored one.
     pub(crate) fn for_records(max_items: usize) -> Self {
         Self { max_items, ..Self::default() }
     }

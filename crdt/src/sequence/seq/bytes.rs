@@ -1,12 +1,12 @@
-//! The bytes of sequences: runs, not elements.
+//! The binary encoding of sequences, which writes runs of elements.
 //!
 //! ```text
 //! actors:varint, (actor:varint, runs:varint, run * runs) * actors        actors by number, runs by counter
 //!
-//! run = flags:1                 1 alive, 2 goes on where the run before it ends, 4 * left kind, 16 * right kind
-//!       gap:varint              counters between the run before it and this one; not if it goes on
+//! run = flags:1                 1 alive, 2 continues the previous run, 4 * left kind, 16 * right kind
+//!       gap:varint              counters between the run before it and this one; omitted if it continues
 //!       length:varint
-//!       left, right             not if it goes on; kinds: 0 none, 1 of the same actor, 2 of another
+//!       left, right             omitted if it continues; kinds: 0 none, 1 of the same actor, 2 of another
 //!       elements                if alive
 //!
 //! of the same actor: (counter of the run - counter):signed       of another: actor:varint, counter:varint

@@ -1,17 +1,17 @@
-//! What a sequence looks like in the middle of an edit: the steps so far over what was there.
+//! The view of a sequence during an edit: the steps so far, laid over the previous contents.
 //!
-//! The sequence itself is changed only when the edit is done, all at once. Most edits have one step, which needs no
-//! picture of anything; the second step draws one.
+//! The sequence itself changes only when the edit commits. Most edits have one step and need no such view, so the
+//! second step builds it.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
 
 use crate::sequence::seq::span::Id;
 
-/// Elements that show, in order.
+/// A range of visible elements.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Piece {
-    /// Of what was there: by index.
+    /// Elements from before the edit, by index.
     Before(Range<usize>),
     /// A run that this edit has inserted.
     New { id: Id, len: usize },
@@ -34,7 +34,7 @@ impl Piece {
     }
 }
 
-/// One step: some elements in place of some others.
+/// One step, which replaces a range of elements with an optional insertion.
 #[derive(Clone, Debug)]
 pub(crate) struct Step {
     pub(crate) replaces: Range<usize>,
@@ -67,12 +67,12 @@ pub(crate) enum Draft {
 #[derive(Clone, Debug)]
 pub(crate) struct Picture {
     pieces: Vec<Piece>,
-    /// What now comes after an element (after the start), where that has changed.
+    /// The successors that this edit has changed. The key `None` is the start of the sequence.
     successors: BTreeMap<Option<Id>, Option<Id>>,
 }
 
 impl Draft {
-    /// How many elements show, of `before` that did.
+    /// Returns the number of visible elements, given that there were `before` at the start of the edit.
     pub(crate) fn len(&self, before: usize) -> usize {
         match self {
             Draft::Clean => before,
@@ -81,7 +81,7 @@ impl Draft {
         }
     }
 
-    /// The picture, if there has been a step.
+    /// Returns the view, if the edit has made a step.
     pub(crate) fn picture(&mut self, before: usize) -> Option<&Picture> {
         if let Draft::One(step) = self {
             let mut picture = Picture { pieces: vec![Piece::Before(0..before)], successors: BTreeMap::new() };
@@ -94,7 +94,7 @@ impl Draft {
         }
     }
 
-    /// Notes a step; `before` elements showed at first.
+    /// Records a step. `before` is the number of visible elements at the start of the edit.
     pub(crate) fn record(&mut self, before: usize, step: Step) {
         self.picture(before);
         match self {
@@ -118,7 +118,7 @@ impl Picture {
         found
     }
 
-    /// What comes after an element, if this edit has changed that.
+    /// Returns the successor of an element, if this edit has changed it.
     pub(crate) fn successor(&self, of: Option<Id>) -> Option<Option<Id>> {
         self.successors.get(&of).copied()
     }
@@ -156,7 +156,7 @@ impl Picture {
         self.join_run(first);
     }
 
-    /// A run that goes on where the piece before it ended is one with it: who types makes one piece.
+    /// Merges adjacent new pieces with consecutive ids, so that continuous typing makes one piece.
     fn join_run(&mut self, from: usize) {
         for at in (from.saturating_sub(1)..(from + 2).min(self.pieces.len().saturating_sub(1))).rev() {
             if let [Piece::New { id, len }, Piece::New { id: next, len: more }] = &self.pieces[at..at + 2]

@@ -1,14 +1,14 @@
-//! Where elements stand: the order of Fugue, found by anchors.
+//! The order of elements in a sequence: Fugue, computed from anchors.
 //!
-//! An element names what stood left and right of it when it was inserted, removed neighbours included. It comes after
-//! its left anchor and before its right one; among elements that were concurrently inserted into the same gap, those
-//! with the right anchor further right come first, then those of the smaller actor, each followed by what was inserted
-//! after it. So what two people type at one spot, forwards or backwards, does not interleave. (Weidner, Kleppmann 2023:
-//! FugueMax; the search for the place is that of a list with both origins.)
+//! An element's anchors are its left and right neighbours at insertion, including tombstones. It is placed between
+//! them. Among elements inserted concurrently into the same gap, those whose right anchor is further right come first,
+//! then those of the smaller actor, each followed by the elements inserted after it. So text that two people type at
+//! one position, forwards or backwards, does not interleave. (Weidner, Kleppmann 2023: FugueMax. The position is found
+//! by scanning a list that records both origins.)
 //!
-//! The *skeleton*, the names and anchors of all elements ever inserted, only grows: others may stand beside what was
-//! removed. A dot of an element is in the context exactly if the element is in the skeleton; so removals carry the
-//! names and anchors of what they remove. An element whose anchors are not here yet waits, and shows nothing.
+//! The *skeleton* holds the ids and anchors of all elements ever inserted. It only grows, because a removed element may
+//! be an anchor. An element's dot is in the context exactly if the element is in the skeleton, so a removal carries the
+//! ids and anchors of the elements it removes. An element whose anchors have not arrived waits, and is not visible.
 
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
@@ -22,7 +22,7 @@ use crate::sequence::rope::{Item, Place, Rope};
 use crate::sequence::seq::span::{Id, Names, Span};
 use crate::small_map::SmallMap;
 
-/// The most bytes of the elements of a run in records, unless it is one element.
+/// The most bytes of elements in a stored span, unless it has only one element.
 const MAX_RUN_BYTES: usize = 64;
 
 #[derive(Debug)]
@@ -30,17 +30,17 @@ pub(crate) struct Ordered<A, T> {
     pub(crate) names: Names<A>,
     /// The skeleton, in order.
     pub(crate) placed: Rope<Span<T>>,
-    /// Where each span in `placed` is, by its first element.
+    /// The leaf of each span in `placed`, by its first element.
     pub(super) starts: Rope<Start>,
     /// The greatest counter known, by actor.
     pub(super) ends: SmallVec<[u64; 1]>,
-    /// What waits for its anchors, by its first element; in a delta: everything.
+    /// Spans that wait for their anchors, by first element. In a delta: all spans.
     pub(crate) loose: SmallMap<Id, Span<T>>,
-    /// The first elements of what waits, by what it waits for.
+    /// The first elements of the waiting spans, by missing anchor.
     pub(super) waiting_for: BTreeMap<Id, Vec<Id>>,
-    /// The bytes of an element, if runs are to fit into records.
+    /// Measures an encoded element. Set if spans must fit into records.
     pub(super) size: Option<fn(&T) -> usize>,
-    /// Where something was found last: looked at first the next time, and right only if it is there.
+    /// The position of the last look-up, which the next one checks first. It may be out of date.
     pub(super) hint: Hint,
 }
 
@@ -63,7 +63,7 @@ impl Item for Start {
     }
 }
 
-/// A place that can be noted by those who only look.
+/// A cached position that can be updated through a shared reference.
 #[derive(Debug)]
 pub(super) struct Hint(AtomicU64);
 
@@ -107,14 +107,14 @@ impl<A, T> Default for Ordered<A, T> {
     }
 }
 
-/// Which anchor of a span is meant where there is none.
+/// The end of the sequence that an absent anchor stands for.
 #[derive(Clone, Copy)]
 enum End {
     Start,
     Finish,
 }
 
-/// Where the start of a span is noted.
+/// Finds the entry for a span in `starts`.
 fn place_of(starts: &Rope<Start>, id: Id) -> Option<Place> {
     starts.search(|start| start.id < id).filter(|place| starts.get(*place).id == id)
 }
@@ -125,13 +125,12 @@ impl<A: Actor, T: Clone + PartialEq> Ordered<A, T> {
         self.placed.iter().chain(self.loose.values())
     }
 
-    /// Has something been looked for that is in records, and not here? What came of that counts for nothing.
+    /// Returns whether an operation has needed a node that is not loaded, which makes its result invalid.
     pub(crate) fn is_short(&self) -> bool {
         self.placed.is_short() || self.starts.is_short()
     }
 
-    /// Looks for all that taking in a span may need, so that what is missing of it is missed at once, and not one after
-    /// the other.
+    /// Requests all nodes that merging a span may need, so that the missing ones are loaded in one pass.
     pub(crate) fn foresee(&self, span: &Span<T>) {
         let anchors = [span.left, span.right].into_iter().flatten().map(|id| (id, id));
         for (first, last) in anchors.chain([(span.id, span.last())]) {
@@ -162,23 +161,23 @@ impl<A: Actor, T: Clone + PartialEq> Ordered<A, T> {
         }
     }
 
-    /// What is not placed, by actor and counter: in the same order in every state.
+    /// Returns the unplaced spans by actor and counter, an order that is the same on every replica.
     pub(crate) fn loose_by_name(&self) -> impl Iterator<Item = &Span<T>> + '_ {
         let mut loose: Vec<&Span<T>> = self.loose.values().collect();
         loose.sort_by_key(|span| (self.names.name(span.id.actor), span.id.counter));
         loose.into_iter()
     }
 
-    /// The element that shows at an index.
+    /// Returns the id of the visible element at an index.
     pub(crate) fn find(&self, index: usize) -> Option<Id> {
         let (place, offset) = self.placed.find(index)?;
         self.hint.note(place);
         Some(self.placed.get(place).id.plus(offset))
     }
 
-    /// Where a placed element is: its span's place, and which of the span it is. O(log n).
+    /// Returns the position of a placed element's span, and the element's offset in it. O(log n).
     pub(crate) fn locate(&self, id: Id) -> Option<(Place, usize)> {
-        // In records, what is needed must not depend on what was looked at before: it is tried out first.
+        // A stored rope ignores the hint: the real run must need the same nodes as the trial run.
         let hint = Some(self.hint.place()).filter(|_| !self.placed.is_in_records());
         let hinted = hint.and_then(|hint| Some((hint, self.placed.try_get(hint)?.offset_of(id)?)));
         if hinted.is_some() {
@@ -192,7 +191,7 @@ impl<A: Actor, T: Clone + PartialEq> Ordered<A, T> {
         Some((place, offset))
     }
 
-    /// The span an element is in, placed or not, and which of it it is.
+    /// Returns the span of an element, placed or not, and the element's offset in it.
     pub(crate) fn span_of(&self, id: Id) -> Option<(&Span<T>, usize)> {
         if let Some((place, offset)) = self.locate(id) {
             return Some((self.placed.get(place), offset));
@@ -224,8 +223,8 @@ impl<A: Actor, T: Clone + PartialEq> Ordered<A, T> {
         next.map(|next| next.counter).min()
     }
 
-    /// Takes in a span. What is known of it already changes only by being removed; what is new comes in, removed if
-    /// `is_removed`, to where `file` puts it: [`Self::settle`] in a state, [`Self::keep`] in a delta.
+    /// Merges a span. Known elements change only by being removed. New elements are passed to `file`, as tombstones if
+    /// `is_removed`. `file` is [`Self::settle`] in a state and [`Self::keep`] in a delta.
     pub(crate) fn absorb(
         &mut self,
         span: Span<T>,
@@ -256,7 +255,7 @@ impl<A: Actor, T: Clone + PartialEq> Ordered<A, T> {
         }
     }
 
-    /// Takes in a span of which nothing is known.
+    /// Merges a span whose elements are all new.
     fn absorb_new(
         &mut self,
         mut span: Span<T>,
@@ -295,7 +294,7 @@ impl<A: Actor, T: Clone + PartialEq> Ordered<A, T> {
         }
     }
 
-    /// Places a span, and whatever has waited for it; or lets it wait.
+    /// Places a span and any spans that waited for it, or makes it wait for a missing anchor.
     pub(crate) fn settle(&mut self, span: Span<T>) {
         self.note_end(&span);
         let mut ready: Vec<Span<T>> = self.cut(span).into_iter().rev().collect();
@@ -342,7 +341,7 @@ impl<A: Actor, T: Clone + PartialEq> Ordered<A, T> {
         Ok(())
     }
 
-    /// The place behind an element, cutting its span in two if it is in the middle of one.
+    /// Returns the position after an element, splitting its span if needed.
     fn after(&mut self, place: Place, offset: usize) -> Option<Place> {
         if offset + 1 == self.placed.get(place).len {
             return self.placed.next(place);
@@ -352,17 +351,17 @@ impl<A: Actor, T: Clone + PartialEq> Ordered<A, T> {
         self.insert_as_is(next, rest)
     }
 
-    /// Does a span belong directly before its right anchor, whatever else was inserted into the gap? If that one was
-    /// inserted behind the same element, and nothing stands between that was put before it too: what is typed backwards
-    /// need not be compared with all that others have typed there.
+    /// Returns whether a span belongs directly before its right anchor, whatever else was inserted into the gap. That
+    /// holds if the anchor has the same left anchor, and the span before it was not also inserted before it. Text typed
+    /// backwards then need not be compared with every concurrent insertion.
     fn is_alone_before(&self, span: &Span<T>, right: Place) -> bool {
         let anchor = self.placed.get(right);
         let before = self.placed.before(Some(right)).map(|before| self.placed.get(before));
         Some(anchor.id) == span.right && anchor.left == span.left && before.is_some_and(|it| it.right != span.right)
     }
 
-    /// Where among those that were concurrently inserted into the same gap a span belongs. `at`: behind its left
-    /// anchor.
+    /// Finds the position of a span among those inserted concurrently into the same gap. `at` is the position after its
+    /// left anchor.
     fn among_concurrent(&self, span: &Span<T>, at: Option<Place>) -> Option<Place> {
         let (mut here, mut passing, mut next) = (at, false, at);
         while let Some(place) = next {
@@ -407,7 +406,7 @@ impl<A: Actor, T: Clone + PartialEq> Ordered<A, T> {
         }
     }
 
-    /// The same in parts that fit into records.
+    /// Splits a span into parts that fit into records.
     pub(super) fn cut(&self, mut span: Span<T>) -> SmallVec<[Span<T>; 1]> {
         let Some(size) = self.size.filter(|_| span.values.len() > 1) else { return SmallVec::from_iter([span]) };
         let (mut parts, mut bytes) = (SmallVec::new(), 0);
@@ -428,7 +427,7 @@ impl<A: Actor, T: Clone + PartialEq> Ordered<A, T> {
         parts
     }
 
-    /// Do both fit into a record?
+    /// Returns whether both spans together fit into a record.
     fn fits(&self, span: &Span<T>, next: &Span<T>) -> bool {
         let bytes = |size: fn(&T) -> usize| span.values.iter().chain(&next.values).map(size).sum::<usize>();
         self.size.is_none_or(|size| bytes(size) <= MAX_RUN_BYTES)
@@ -459,7 +458,7 @@ impl<A: Actor, T: Clone + PartialEq> Ordered<A, T> {
         Some(place)
     }
 
-    /// Removes elements that are known; their names and anchors stay.
+    /// Turns known elements into tombstones, which keep their ids and anchors.
     pub(crate) fn kill(&mut self, id: Id, count: usize) {
         let (mut from, mut left) = (id, count);
         while left > 0 {
@@ -509,7 +508,7 @@ impl<A: Actor, T: Clone + PartialEq> Ordered<A, T> {
         }
     }
 
-    /// Removes elements of one span that waits; says how many.
+    /// Removes elements of one waiting span, and returns how many.
     fn kill_loose(&mut self, from: Id, most: usize) -> usize {
         let Some((start, offset)) =
             self.loose.last_up_to(&from).and_then(|(start, span)| Some((*start, span.offset_of(from)?)))
@@ -529,7 +528,7 @@ impl<A: Actor, T: Clone + PartialEq> Ordered<A, T> {
         count
     }
 
-    /// Files the first of two parts of what waits; the second waits for it. Gives the second.
+    /// Stores the first part of a split waiting span, and makes the second part wait for it. Returns the second.
     fn keep_waiting(&mut self, second: Span<T>, first: Span<T>) -> Span<T> {
         self.waiting_for.entry(first.last()).or_default().push(second.id);
         self.loose.insert(first.id, first);

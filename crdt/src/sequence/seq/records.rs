@@ -1,4 +1,4 @@
-//! Sequences in records: a head, and the nodes of two ropes.
+//! The stored form of a sequence: a head, and the nodes of two ropes.
 //!
 //! ```text
 //! (nothing)          sum:4, actors:varint, (actor, last counter:varint) ..                      actors by number
@@ -10,8 +10,8 @@
 //! id = (actor's number + 1):varint, counter:varint         or 0 for none
 //! ```
 //!
-//! Runs are short, and so are leaves: so an edit writes two of them, the branches above, and the head, however long the
-//! sequence. What waits for its anchors is all in the head: it is there only while news is missing.
+//! Spans and leaves are small, so an edit writes two leaves, the branches above them and the head, however long the
+//! sequence. Spans that wait for their anchors are kept in the head, and exist only while deltas are missing.
 
 use causal::{ActorBytes, DecodeError, Reader, Reason};
 use smallvec::SmallVec;
@@ -31,8 +31,7 @@ const PLACED: u8 = 1;
 const STARTS: u8 = 2;
 
 impl<A: ActorBytes, T: ItemBytes + Clone + PartialEq> Seq<A, T> {
-    /// Visits the records it needs, as far as they are not there already. (One that was never in records needs them
-    /// all.)
+    /// Visits the records that are new or changed. For a sequence that was never stored, that is all of them.
     pub(super) fn unload_records(&self, wanted: Wanted, path: &mut Vec<u8>, visit: &mut Visit<'_>) {
         if self.is_listed {
             visit(path, Place::Listed);
@@ -58,7 +57,7 @@ impl<A: ActorBytes, T: ItemBytes + Clone + PartialEq> Seq<A, T> {
         path.pop();
     }
 
-    /// Takes in a record.
+    /// Loads a record.
     pub(super) fn load_record(&mut self, path: &mut Reader<'_>, record: &[u8]) -> Result<(), DecodeError> {
         if path.rest().is_empty() {
             *self = Self::read_head(record)?;
@@ -71,7 +70,7 @@ impl<A: ActorBytes, T: ItemBytes + Clone + PartialEq> Seq<A, T> {
         }
     }
 
-    /// The same, in runs that fit into records.
+    /// Returns a copy whose spans fit into records.
     fn in_short_runs(&self) -> Self {
         let mut order = Ordered {
             names: self.order.names.clone(),

@@ -1,4 +1,4 @@
-//! Runs of elements that were inserted one after the other, by one actor, at one spot.
+//! Spans: runs of elements that one actor inserted consecutively at one position.
 
 use std::collections::BTreeMap;
 
@@ -7,7 +7,7 @@ use smallvec::SmallVec;
 
 use crate::sequence::rope::Item;
 
-/// The name of an element: its dot, the actor by number.
+/// The id of an element: its dot, with the actor as a number.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Id {
     pub(crate) actor: u32,
@@ -15,7 +15,7 @@ pub(crate) struct Id {
 }
 
 impl Id {
-    /// The name of the element that was written so many later.
+    /// Returns the id `count` counters later.
     pub(crate) fn plus(self, count: usize) -> Self {
         Self { counter: self.counter + count as u64, ..self }
     }
@@ -29,7 +29,7 @@ pub(crate) struct Span<T> {
     pub(crate) len: usize,
     pub(crate) left: Option<Id>,
     pub(crate) right: Option<Id>,
-    /// As many as elements; none if the elements were removed, and are only there for others to stand beside.
+    /// One value per element, or none if the span is a tombstone.
     pub(crate) values: SmallVec<[T; 1]>,
 }
 
@@ -52,18 +52,18 @@ impl<T> Span<T> {
         self.id.plus(self.len - 1)
     }
 
-    /// Where in it an element is.
+    /// Returns the offset of an element in the span.
     pub(crate) fn offset_of(&self, id: Id) -> Option<usize> {
         let is_here = self.id.actor == id.actor && self.id <= id && id.counter - self.id.counter < self.len as u64;
         is_here.then(|| (id.counter - self.id.counter) as usize)
     }
 
-    /// What the element at `offset` was inserted after.
+    /// Returns the left anchor of the element at `offset`.
     pub(crate) fn left_of(&self, offset: usize) -> Option<Id> {
         if offset == 0 { self.left } else { Some(self.id.plus(offset - 1)) }
     }
 
-    /// Cuts it in two; gives the second part. `0 < at < len`.
+    /// Splits the span and returns the second part. Requires `0 < at < len`.
     pub(crate) fn split_off(&mut self, at: usize) -> Self {
         let values = if self.is_live() { self.values.drain(at..).collect() } else { SmallVec::new() };
         let (id, left, len) = (self.id.plus(at), self.left_of(at), self.len - at);
@@ -71,7 +71,7 @@ impl<T> Span<T> {
         Self { id, len, left, right: self.right, values }
     }
 
-    /// Is `next` what comes after it in its own run, and alive as it is?
+    /// Returns whether `next` continues this run, and both are live or both removed.
     pub(crate) fn is_continued_by(&self, next: &Self) -> bool {
         next.id == self.id.plus(self.len)
             && next.left == Some(self.last())
@@ -79,7 +79,7 @@ impl<T> Span<T> {
             && next.is_live() == self.is_live()
     }
 
-    /// Takes in what [continues](Self::is_continued_by) it.
+    /// Appends a span that [continues](Self::is_continued_by) this one.
     pub(crate) fn append(&mut self, next: Self) {
         self.len += next.len;
         self.values.extend(next.values);
@@ -87,7 +87,7 @@ impl<T> Span<T> {
 }
 
 impl<T> Span<T> {
-    /// The same without its values.
+    /// Returns a copy without values.
     pub(crate) fn clone_names(&self) -> Self {
         Self { id: self.id, len: self.len, left: self.left, right: self.right, values: SmallVec::new() }
     }
@@ -100,13 +100,13 @@ impl<T: Clone> Span<T> {
         Self { id: self.id.plus(from), len: to - from, left: self.left_of(from), right: self.right, values }
     }
 
-    /// The part as one that was removed.
+    /// Returns a part of the span as a tombstone.
     pub(crate) fn removed_part(&self, from: usize, to: usize) -> Self {
         let (id, left) = (self.id.plus(from), self.left_of(from));
         Self { id, len: to - from, left, right: self.right, values: SmallVec::new() }
     }
 
-    /// The same, with other numbers for actors.
+    /// Returns a copy with its actor numbers mapped by `name`.
     pub(crate) fn renamed(&self, mut name: impl FnMut(u32) -> u32) -> Self {
         let mut rename = |id: Id| Id { actor: name(id.actor), ..id };
         Self {
@@ -119,11 +119,11 @@ impl<T: Clone> Span<T> {
     }
 }
 
-/// Actors by number, in the order they came up here: each name is kept once.
+/// An interning table that numbers actors in order of first use.
 #[derive(Clone, Debug)]
 pub(crate) struct Names<A> {
     names: SmallVec<[A; 1]>,
-    /// Of several only.
+    /// Empty unless there are at least two actors.
     numbers: BTreeMap<A, u32>,
 }
 
@@ -166,7 +166,7 @@ impl<A: Ord + Clone> Names<A> {
         number
     }
 
-    /// How many have a number.
+    /// Returns the number of actors.
     pub(crate) fn len(&self) -> usize {
         self.names.len()
     }
