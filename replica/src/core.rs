@@ -1,4 +1,4 @@
-//! The replica core: one share of a node's partitions, driven by events.
+//! The replica core: an event-driven state machine for a share of a node's partitions.
 
 mod active_expiry;
 mod anti_entropy;
@@ -50,13 +50,13 @@ pub use read_budget::{ReadBudget, Reservation};
 
 /// A partition is compared with its other replicas once in so many ticks.
 const TICKS_PER_ROUND: u64 = 10;
-/// Who has done nothing for so long was stopped, and others may have gone on without it: they wait for a word of it for
-/// longer.
+/// A longer gap between events means that the process was paused. Other nodes, whose failure timeout is longer than
+/// this, may have gone on without it.
 const STOPPED_MS: u64 = 1_000;
-/// An answer of anti-entropy that has not come by then was lost, or is slow.
+/// An anti-entropy answer that takes longer than this is treated as lost.
 const ANSWER_MS: u64 = 2_000;
 
-/// One share of a node's partitions.
+/// The replication state machine for a share of a node's partitions.
 #[derive(Debug)]
 pub struct Core {
     me: Actor,
@@ -64,40 +64,39 @@ pub struct Core {
     view: Option<Arc<View>>,
     partitions: Vec<Option<Box<Partition>>>,
     pending: BTreeMap<Ticket, Pending>,
-    /// Writes that were passed on again and are not answered yet.
+    /// Retried writes that are not answered yet.
     repeated: BTreeSet<RequestId>,
     scales: ReadBudget,
     hedges: Hedges,
     refused_to_stand_in: u64,
-    /// Partitions of which no owner answers, and for a write to which it has had no room.
+    /// Partitions with no reachable owner for which this node had no room to take a write.
     too_full_for: BTreeSet<PartitionId>,
     in_place: BTreeMap<PartitionId, InPlace>,
     parked: BTreeMap<PartitionId, Vec<Parked>>,
     bringing: BTreeMap<PartitionId, Vec<Bringing>>,
     next_ticket: u64,
-    /// Of each partition.
+    /// The ticket of the last forwarded write, by partition.
     last_write_passed_on: Box<[Ticket]>,
-    /// The last of those that is known to have been carried out.
+    /// The ticket of the last forwarded write that is known to have been executed, by partition.
     last_write_carried_out: Box<[Ticket]>,
     held: BTreeMap<BatchSeq, Vec<Held>>,
     last_batch: BatchSeq,
     flushed: BatchSeq,
     hlc: HybridClock,
-    /// When it was last said that others are too far ahead of it.
+    /// Time of the last warning that another node's clock is too far ahead.
     clock_said_ms: Option<u64>,
     ticks: u64,
-    /// Partitions that are compared at the next tick, before their turn: who holds them, or who of those answers, has
-    /// changed.
+    /// Partitions to compare at the next tick, out of turn, because their replicas or the reachable ones have changed.
     compared_next: BTreeSet<u16>,
     amnesia: bool,
-    /// Partitions that it would serve after it had lost them, or perhaps, and of which nobody has heard yet that it has
-    /// to be filled.
+    /// Partitions that this node would serve again after it may have lost them, and whose need for a bootstrap it has
+    /// not announced yet.
     returning: BTreeSet<PartitionId>,
     scrubbing: Scrubbing,
     streams: Streams,
     in_flight: InFlight,
     active_expiry: ActiveExpiry,
-    /// When the last event was handled.
+    /// Time of the last event.
     handled_ms: u64,
     formers: PreviousOwners,
     logs_are_too_large: bool,
@@ -105,7 +104,7 @@ pub struct Core {
 }
 
 impl Core {
-    /// A core for the given partitions, as the store has them.
+    /// Loads the given partitions from the store and creates a core for them.
     ///
     /// # Errors
     /// [`StoreError`] if a partition's record cannot be read.
@@ -143,7 +142,7 @@ impl Core {
             in_place: BTreeMap::new(),
             parked: BTreeMap::new(),
             bringing: BTreeMap::new(),
-            // Answers to an earlier run's questions must not look like answers to this one's.
+            // Answers to an earlier incarnation's messages must not match this one's tickets.
             next_ticket: u64::from(me.incarnation.0) << 32,
             last_write_passed_on: vec![Ticket(0); usize::from(PARTITIONS)].into(),
             last_write_carried_out: vec![Ticket(0); usize::from(PARTITIONS)].into(),
@@ -167,19 +166,19 @@ impl Core {
         })
     }
 
-    /// The same, with the application's own commands.
+    /// Sets the application's procedures.
     #[must_use]
     pub fn with_procedures(self, procedures: Arc<dyn Procedures>) -> Self {
         Self { procedures, ..self }
     }
 
-    /// The same, weighing what waits on these scales.
+    /// Sets the budget that counts the memory of pending answers. Several cores can share one.
     #[must_use]
     pub fn with_scales(self, scales: ReadBudget) -> Self {
         Self { scales, ..self }
     }
 
-    /// Changes what the shell decides, from the next event on.
+    /// Replaces the settings, from the next event on.
     pub fn set(&mut self, settings: Settings) {
         let limits = (settings.cell_bytes, settings.state_bytes, settings.request_bytes);
         if limits != (self.settings.cell_bytes, self.settings.state_bytes, self.settings.request_bytes) {
@@ -193,7 +192,7 @@ impl Core {
         self.settings = settings;
     }
 
-    /// Handles one event.
+    /// Handles one event and appends the resulting actions to `out`.
     pub fn handle(&mut self, now: Now, event: Event, store: &dyn Store, out: &mut Vec<Action>) {
         let start = out.len();
         if now.mono_ms > self.handled_ms + STOPPED_MS {
@@ -238,15 +237,15 @@ impl Core {
         }
     }
 
-    /// When an [`Event::Due`] is wanted if nothing else happens before; otherwise it is not missed until the next
-    /// [`Event::Tick`].
+    /// Returns the monotonic time at which the shell should send [`Event::Due`], unless another event comes first.
+    /// Without it the work waits for the next [`Event::Tick`].
     #[must_use]
     pub fn due_ms(&self) -> Option<u64> {
         let work = [self.hedges.next_ms(), self.streams.next_ms(), self.active_expiry.next_ms()];
         work.into_iter().flatten().min()
     }
 
-    /// What this node has of a partition: for comparing replicas in tests.
+    /// Returns this node's copy of a partition, for comparing replicas in tests.
     ///
     /// # Errors
     /// [`StoreError`] if a record cannot be read.
@@ -263,36 +262,36 @@ impl Core {
         self.partitions[usize::from(partition.number())].as_ref().map(|partition| partition.clock())
     }
 
-    /// Which partition the scrub reads; nothing while it rests.
+    /// Returns the partition being scrubbed, or `None` between scrubs.
     #[must_use]
     pub fn scrubs(&self) -> Option<u16> {
         self.scrubbing.at()
     }
 
-    /// How many keys the partitions of this core have.
+    /// Returns the number of keys in this core's partitions.
     #[must_use]
     pub fn live_keys(&self) -> u64 {
         self.partitions.iter().flatten().map(|partition| partition.live_keys()).sum()
     }
 
-    /// How many reads have asked further owners because the first were late, since it was last asked.
+    /// Returns and resets the counts of hedged reads.
     pub fn take_hedges(&mut self) -> HedgeCount {
         self.hedges.take_count()
     }
 
-    /// What it keeps for owners that did not answer, and how often it has taken no more since it was last asked.
+    /// Returns the bytes held for unreachable owners, and the writes refused for lack of room since the last call.
     pub fn take_standing(&mut self) -> HintStats {
         HintStats { bytes: self.standing_bytes(), refused: std::mem::take(&mut self.refused_to_stand_in) }
     }
 
-    /// How many keys that had ended it has removed, since it was last asked.
+    /// Returns and resets the number of expired keys that this core has removed.
     pub fn take_ended_keys(&mut self) -> u64 {
         self.active_expiry.take_keys()
     }
 
     fn on_tick(&mut self, step: &mut Step<'_>) {
         self.ticks += 1;
-        // First of all: a round does not see what was changed in the same event before it.
+        // This comes first, because a round does not see earlier changes of the same event.
         let mut next = std::mem::take(&mut self.compared_next);
         let in_turn = ((self.ticks % TICKS_PER_ROUND) as u16..PARTITIONS).step_by(TICKS_PER_ROUND as usize);
         next.extend(in_turn.filter(|number| self.partitions[usize::from(*number)].is_some()));
@@ -316,17 +315,17 @@ impl Core {
         self.partitions[usize::from(partition.number())].is_some()
     }
 
-    /// Is this node a replica of the partition, or will it be once it is filled?
+    /// Returns whether this node serves or is bootstrapping the partition.
     fn is_replica(&self, partition: PartitionId) -> bool {
         self.view.as_ref().is_some_and(|view| view.replicas(partition).contains(self.me.node))
     }
 
-    /// How much this node keeps for absent owners, about.
+    /// Returns the approximate bytes held for unreachable owners.
     fn standing_bytes(&self) -> u64 {
         self.partitions.iter().flatten().map(|partition| partition.standing_bytes()).sum()
     }
 
-    /// How much more it may keep for them.
+    /// Returns how many more bytes may be held for unreachable owners.
     fn room_to_stand_in(&self) -> u64 {
         self.settings.stand_in_bytes.saturating_sub(self.standing_bytes())
     }
@@ -340,7 +339,7 @@ struct Step<'s> {
     edits: Edits,
 }
 
-/// Who asked.
+/// The sender of a request.
 #[derive(Clone, Copy, Debug)]
 enum Origin {
     Client(RequestId),
@@ -357,7 +356,7 @@ impl Origin {
         }
     }
 
-    /// Passes on what another node has answered.
+    /// Relays another node's answer.
     fn relay(self, by: NodeId, answer: Answer) -> Action {
         match self {
             Origin::Node(node, ticket, partition) if answer.covered_by().is_some() => {

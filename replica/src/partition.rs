@@ -1,14 +1,15 @@
-//! One partition at one node: the cells under one clock (design: "a partition is a map of keys under one clock").
+//! One replica of a partition: a map of keys and cells under one clock.
 //!
-//! State: the clock `K` (every event whose whole effect is incorporated), residual contexts `X` (dots removed
-//! here without being in `K`) on three levels, and the cells' live dots `L`. A cell's logical context is
-//! `K + X_partition + X_key + X_cell`, and its own live dots.
+//! The state is the clock `K` (every event whose whole effect is applied), residual contexts `X` (dots removed here
+//! that are not in `K`) on three levels, and the cells' live dots `L`. A cell's logical context is `K + X_partition +
+//! X_key + X_cell`, plus its own live dots.
 //!
-//! Invariants: clock and cells change in one atomic batch; `K` advances only by own writes, received changes and
-//! completed sync batches or streams; whoever has a dot in `K` has removed everything the dot's author had seen.
+//! Invariants: the clock and the cells change in one atomic batch; `K` advances only by local writes, received deltas,
+//! and completed anti-entropy batches or streams; a replica with a dot in `K` has removed everything that the dot's
+//! author had seen.
 //!
-//! (Gonçalves, Almeida, Baquero, Fonte: *Concise Server-Wide Causality Management for Eventually Consistent Data
-//! Stores*, 2015; *DottedDB*, 2017 - here with deltas, removals that mint, and streams.)
+//! Based on Gonçalves, Almeida, Baquero, Fonte: *Concise Server-Wide Causality Management for Eventually Consistent
+//! Data Stores* (2015) and *DottedDB* (2017), extended with deltas, removals that mint a dot, and streams.
 
 mod actor_table_recovery;
 mod bounds_cache;
@@ -77,42 +78,42 @@ use crate::store::{BatchSeq, Store, Txn};
 
 pub(crate) use verify::NO_QUESTION;
 
-/// What another replica has said of itself.
+/// The last report from another replica.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Peer {
-    /// The last clock it told: durable there.
+    /// Its last reported clock, which is durable there.
     pub(crate) clock: Context,
-    /// Has it said so since the picture of the cluster last changed?
+    /// Whether it has reported since the last view change.
     pub(crate) is_fresh: bool,
-    /// When it said so, by this machine's clock.
+    /// The local wall-clock time of the report.
     pub(crate) heard_ms: u64,
-    /// Did it count this node among the replicas by then?
+    /// Whether it counted this node among the replicas.
     pub(crate) counts_me: bool,
-    /// Which decisions it lived by then, and did it serve by them?
+    /// Its placement at that time, and whether it served under it.
     pub(crate) placement: u64,
     pub(crate) serves: bool,
-    /// The last clock it was told, and by which decisions.
+    /// The last clock sent to it, with the placement at that time.
     pub(crate) told: Option<(u64, Context)>,
-    /// If it held nothing by then: how many events it had minted here in that run.
+    /// If it held nothing: the number of events that its incarnation had minted in this partition.
     retired: Option<u64>,
 }
 
 impl Peer {
-    /// May others rely on that it holds what it has told: did it serve the partition by the decisions that hold here?
+    /// Returns whether it served the partition under this placement, so that its report can be relied on.
     pub(crate) fn serves_by(&self, placement: u64) -> bool {
         self.serves && self.placement == placement
     }
 }
 
-/// What the picture of the cluster says of a partition.
+/// The part of the cluster view that concerns one partition.
 pub(crate) struct Picture {
     /// The other replicas.
     pub(crate) others: Vec<NodeId>,
-    /// Former owners, this node not among them.
+    /// Previous owners, excluding this node.
     pub(crate) former: Vec<NodeId>,
-    /// Is this node a replica?
+    /// Whether this node is a replica.
     pub(crate) is_replica: bool,
-    /// Who there is.
+    /// The members and their incarnations.
     pub(crate) roster: Arc<Roster>,
 }
 
@@ -120,19 +121,19 @@ pub(crate) struct Picture {
 pub(crate) struct Partition {
     pub(crate) id: PartitionId,
     me: Actor,
-    /// About how much one answer to a pull or a stream carries.
+    /// The approximate size of one answer to a pull or stream request.
     pub(crate) answer_bytes: usize,
     pub(crate) cell_bytes: u64,
     pub(crate) state_bytes: usize,
     pub(crate) request_bytes: usize,
     meta: Meta,
-    /// Who the numbers in its records are.
+    /// The actor table: maps the numbers in records to actors.
     names: Names,
-    /// The other replicas: owners, and those that are being filled.
+    /// The other replicas: serving and bootstrapping owners.
     others: Vec<NodeId>,
     /// Former owners that have not dropped their data yet, and may still bring events.
     former: Vec<NodeId>,
-    /// Is this node a replica? Otherwise what it has it keeps for those that are.
+    /// Whether this node is a replica. Otherwise it holds data only on behalf of the replicas.
     is_replica: bool,
     pub(crate) roster: Arc<Roster>,
     pub(crate) peers: BTreeMap<NodeId, Peer>,
@@ -145,38 +146,37 @@ pub(crate) struct Partition {
     inbound: Option<Inbound>,
     /// The paths of records that the scrub could not read.
     pub(crate) unreadable: BTreeSet<Vec<u8>>,
-    /// Who could not read what it was to stream here, last.
+    /// The last stream source that reported damaged records.
     pub(crate) unreadable_at: Option<NodeId>,
-    /// Has a stream begun since it was last known to be complete? Then it must not count in reads.
+    /// Whether a stream has begun since the copy was last complete. If so, it must not count in reads.
     incomplete: bool,
-    /// May others have owned it in between, and taken writes for it of which it has not heard? Then it asks before it
-    /// is read.
+    /// Whether other owners may have taken writes under a layout that this node skipped. If so, it catches up before it
+    /// serves reads.
     pub(crate) is_behind: bool,
-    /// Has this node heard too few of the others, or nobody since it started, and not caught up with them since? Until it
-    /// has, it coordinates nothing that another can: it would decide by what was there before.
+    /// Whether this node has started, paused or lost contact with a majority, and not caught up since. Until it has, it
+    /// leaves coordination to another owner if it can, because it would decide on stale state.
     pub(crate) was_away: bool,
-    /// What was joined into cells without being counted in: some of it may be ahead of the clock.
+    /// Dots merged into cells without being added to the clock. Some may be ahead of it.
     pub(crate) ahead: Context,
-    /// How often it was looked for what is left here of that, in vain.
+    /// The number of unsuccessful attempts to show that no such dot is still live.
     looks_for_uncounted: u32,
-    /// Whom it has asked for what it lacks, and when.
+    /// The node of the outstanding pull, and when it was sent.
     asked: Option<(NodeId, u64)>,
-    /// What was before a run up to this one is over for so long that nobody speaks for it any more.
+    /// Incarnations up to this one started so long ago that their predecessors may be sealed.
     pub(crate) long_ago: Incarnation,
-    /// Could there be records here although nothing is held: what a stream or a repair brought before this node ceased
-    /// to own?
+    /// Whether records may exist despite an empty clock, left by a stream or repair before this node lost ownership.
     debris: bool,
-    /// May there be residuals that the clock has caught up with?
+    /// Whether the clock may have caught up with some residuals.
     strip_due: bool,
-    /// No key ends before this.
+    /// No key expires before this time.
     next_ending_ms: Option<u64>,
-    /// Which keys have expired and are still stored.
+    /// The keys that have expired and are still stored.
     census: RefCell<Census>,
-    /// How much of some large keys has expired.
+    /// Cached expiry states of large keys.
     verdicts: RefCell<Verdicts>,
-    /// Where lists begin and end.
+    /// Cached bounds of lists and streams.
     ends: RefCell<Ends>,
-    /// Who stands where in large keys.
+    /// Rank indexes of large keys.
     orders: RefCell<Orders>,
     /// The last batch that changed anything here: what reads depend on.
     pub(crate) last_batch: BatchSeq,
@@ -187,7 +187,7 @@ pub(crate) struct Partition {
 impl Partition {
     pub(crate) fn load(id: PartitionId, me: Actor, store: &dyn Store) -> Result<Self, StoreError> {
         let (names, meta) = Self::load_meta(id, &Txn::new(store, BTreeMap::new()))?;
-        // An earlier run minted that.
+        // The stored count belongs to an earlier incarnation.
         let meta = Meta { minted: 0, ..meta };
         Ok(Self {
             id,
@@ -249,23 +249,23 @@ impl Partition {
         Ok((names, meta))
     }
 
-    /// Keeps orders of large keys within what is left of a budget.
+    /// Sets the memory budget for rank indexes.
     pub(crate) fn keep_orders_within(&mut self, budget: Budget) {
         self.orders.get_mut().within(budget);
     }
 
-    /// The event that is being handled has changed nothing after all: orders may have.
+    /// Drops the rank indexes that the current event changed, after it was rolled back.
     pub(crate) fn forget_touched_orders(&mut self) {
         self.orders.get_mut().forget_touched();
     }
 
-    /// A round has passed.
+    /// Ages caches and lag samples by one round.
     pub(crate) fn age(&mut self, now_ms: u64) {
         self.orders.get_mut().age();
         self.lately.note(&self.meta.clock, now_ms);
     }
 
-    /// What it has had for so long that it cannot be on its way to a replica that answers any more.
+    /// Returns the events that are too old to still be in flight to a reachable replica.
     pub(crate) fn due(&self) -> Context {
         self.lately.due_of(&self.meta.clock)
     }
@@ -281,35 +281,35 @@ impl Partition {
         self.peers.retain(|node, _| roster.runs.contains_key(node));
         for (node, peer) in &mut self.peers {
             peer.is_fresh = false;
-            // What an earlier run had minted says nothing of this one.
+            // An earlier incarnation's count does not apply to the new one.
             peer.retired = peer.retired.filter(|_| roster.runs.get(node) == self.roster.runs.get(node));
         }
         (self.others, self.former, self.is_replica, self.roster) = (others, former, is_replica, roster);
-        // Those who were there have seen what there was, and who is there now has not spoken yet of what is over.
+        // Earlier members may have seen any event, and current ones have yet to report on retired incarnations.
         self.show();
         self.forget_words();
-        // Who is back was not sent what was written meanwhile.
+        // A returning node has missed the writes made in its absence.
         self.lately = Lately::all_of(&self.meta.clock);
     }
 
-    /// Notes that it holds so much for owners that did not answer.
+    /// Adds to the bytes held for unreachable owners.
     pub(crate) fn count_standing(&mut self, bytes: u64) {
         self.meta.standing_bytes += bytes;
         self.dirty = true;
     }
 
-    /// How much it holds, about, for owners that did not answer.
+    /// Returns the approximate bytes held for unreachable owners.
     pub(crate) fn standing_bytes(&self) -> u64 {
         if self.is_replica { 0 } else { self.meta.standing_bytes }
     }
 
-    /// Nodes that are no replicas, and by their last word hold something for those that are.
+    /// Returns the non-replicas whose last report says that they hold data of this partition.
     pub(crate) fn visitors(&self) -> impl Iterator<Item = NodeId> + '_ {
         let holds = |(node, peer): &(&NodeId, &Peer)| !self.others.contains(node) && !peer.clock.is_empty();
         self.peers.iter().filter(holds).map(|(node, _)| *node)
     }
 
-    /// What it tells with its clock if it holds nothing.
+    /// Returns the number of events minted if this node holds nothing. It is sent with the clock.
     pub(crate) fn retired(&self) -> Option<u64> {
         (!self.holds_anything()).then(|| self.minted())
     }
@@ -322,12 +322,12 @@ impl Partition {
         self.meta.live_keys
     }
 
-    /// Nobody else has or will have this data: no event can arrive from elsewhere.
+    /// Returns whether this is the cluster's only node, so that no event can arrive from elsewhere.
     fn is_alone(&self) -> bool {
         self.others.is_empty() && self.roster.runs.len() < 2
     }
 
-    /// Does this node own it, or will it? Otherwise what it has it keeps for those that do.
+    /// Returns whether this node serves or is bootstrapping the partition.
     pub(crate) fn is_replica(&self) -> bool {
         self.is_replica
     }
@@ -340,7 +340,7 @@ impl Partition {
         !self.meta.clock.is_empty() || !self.meta.residual.is_empty()
     }
 
-    /// How many events this actor has minted here.
+    /// Returns the number of events that this actor has minted here.
     pub(crate) fn minted(&self) -> u64 {
         self.meta.minted.max(self.meta.clock.max(&self.me))
     }
@@ -354,7 +354,7 @@ impl Partition {
         Dot::new(self.me, self.minted() + 1)
     }
 
-    /// Takes note of a clock another replica has told.
+    /// Records a clock that another replica has reported.
     pub(crate) fn hear(&mut self, from: NodeId, clock: Context, note: ClockNote, wall_ms: u64) {
         let peer = self.peers.entry(from).or_default();
         (peer.clock, peer.is_fresh, peer.heard_ms) = (clock, true, wall_ms);
@@ -362,12 +362,12 @@ impl Partition {
         (peer.placement, peer.serves) = (note.placement, note.serves);
     }
 
-    /// Is there something to drop when this node is no replica?
+    /// Returns whether there may be records to drop once this node is not a replica.
     pub(crate) fn has_debris(&self) -> bool {
         self.debris
     }
 
-    /// Could some residual be behind the clock by now? While a stream comes in, the clock has yet to follow.
+    /// Returns whether residuals may be ready to strip. During a stream the clock has yet to catch up.
     pub(crate) fn may_strip(&self) -> bool {
         self.strip_due && self.inbound.is_none()
     }
@@ -393,7 +393,7 @@ impl Partition {
         self.asked.is_some_and(|(asked, _)| asked == node)
     }
 
-    /// Has caught up with another owner: it counts in reads again.
+    /// Marks the copy as caught up with another owner, so that it counts in reads again.
     pub(crate) fn is_complete(&mut self) {
         self.incomplete = false;
     }
@@ -402,14 +402,14 @@ impl Partition {
         self.asked = self.asked.filter(|(_, at_ms)| now_ms.saturating_sub(*at_ms) < after_ms);
     }
 
-    /// Has the event being handled changed anything yet?
+    /// Returns whether the current event has changed anything.
     pub(crate) fn is_dirty(&self) -> bool {
         self.dirty
     }
 
     /// Goes back to what the store has, after an event that failed half-way.
     pub(crate) fn forget_changes(&mut self, txn: &Txn<'_>) -> Result<(), StoreError> {
-        // What the disk says of that may be an earlier run's.
+        // The stored count may belong to an earlier incarnation.
         let minted = self.meta.minted;
         (self.names, self.meta) = Self::load_meta(self.id, txn)?;
         self.meta.minted = minted;
@@ -423,12 +423,12 @@ impl Partition {
         Ok(())
     }
 
-    /// Does it know, by a word of since the picture last changed, whatever that replica knows?
+    /// Returns whether this node has everything that a replica has reported since the last view change.
     pub(crate) fn knows_all_of(&self, node: &NodeId) -> bool {
         self.peers.get(node).is_some_and(|peer| peer.is_fresh && self.meta.clock.has_all_of(&peer.clock))
     }
 
-    /// Counts the event as incorporated, and remembers what it touched until every replica has it.
+    /// Adds an event to the clock, and logs its place until every replica has it.
     fn count_in(&mut self, txn: &mut Txn<'_>, dot: Dot, place: &Place) {
         self.meta.clock.insert(dot);
         self.dirty = true;
@@ -437,7 +437,7 @@ impl Partition {
         }
     }
 
-    /// Puts the partition's own record beside whatever the event changed: clock and cells in one batch.
+    /// Adds the partition's metadata record to the event's edits, so that clock and cells share one batch.
     pub(crate) fn seal(&mut self, txn: &mut Txn<'_>) {
         self.orders.get_mut().settle();
         if std::mem::take(&mut self.dirty) {
@@ -449,7 +449,7 @@ impl Partition {
         }
     }
 
-    /// Removes every record, keeping only how much was minted: a later life here goes on from there.
+    /// Removes every record. Keeps the dot counter, so that no dot is reused if the partition returns.
     pub(crate) fn drop_all(&mut self, txn: &mut Txn<'_>) -> Result<(), StoreError> {
         let tables = [record::keys(self.id), record::cells_of_all(self.id), record::residuals(self.id)];
         let tables = tables.into_iter().chain([record::names(self.id), record::expiry_index(self.id)]);

@@ -1,5 +1,5 @@
-//! Sweeps: every node hides what has expired at once, and the coordinator removes it, a few keys at a time, so that clients
-//! do not wait when many keys expire in the same second.
+//! Active expiry. Every node hides expired keys at once. The coordinator removes them in small sweeps, so that clients
+//! do not stall when many keys expire in the same second.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -12,17 +12,17 @@ use crate::operation::{Failure, Write};
 use crate::partition::{Moment, Order, Partition, Sweep};
 use crate::quorum::AckLevel;
 
-/// How many keys are removed at once.
+/// The most keys that one sweep removes.
 const KEYS_AT_ONCE: usize = 32;
-/// How long clients have their turn before more are.
+/// The pause between sweeps, which leaves time for clients.
 const REST_MS: u64 = 1;
 
-/// The partitions that have such keys.
+/// The queue of partitions with expired keys.
 #[derive(Debug, Default)]
 pub(super) struct ActiveExpiry {
     partitions: VecDeque<PartitionId>,
     next_ms: u64,
-    /// How many keys this node has removed, and nobody has been told of.
+    /// Keys removed since the count was last taken.
     keys: u64,
 }
 
@@ -33,7 +33,7 @@ impl ActiveExpiry {
         }
     }
 
-    /// When the next few keys are to be removed.
+    /// Returns when the next sweep is due.
     pub(super) fn next_ms(&self) -> Option<u64> {
         (!self.partitions.is_empty()).then_some(self.next_ms)
     }
@@ -44,7 +44,7 @@ impl ActiveExpiry {
 }
 
 impl Core {
-    /// Removes a few keys that have ended, of the partition whose turn it is.
+    /// Sweeps the next partition in the queue, if a sweep is due.
     pub(super) fn end_some(&mut self, step: &mut Step<'_>) {
         if self.active_expiry.next_ms().is_none_or(|next_ms| next_ms > step.now.mono_ms) {
             return;
@@ -53,14 +53,15 @@ impl Core {
             return;
         };
         self.active_expiry.next_ms = step.now.mono_ms + REST_MS;
-        // Not apart: the event may just have written one of these keys anew.
+        // Not through `apart`: the event may just have rewritten one of these keys.
         self.end_keys(step, &view, partition);
     }
 
-    /// Up to which time this node may sweep, and on what grounds. `heard_ms` says when it last knew all that a replica did.
+    /// Returns the time up to which this node may sweep, and on what grounds. `heard_ms` gives the last time at which
+    /// it had everything that a replica had.
     ///
-    /// A client may have renewed a key, so every replica must have been heard since the key expired, and stand-ins must have
-    /// handed over. While one of them is silent a majority of the owners is enough, once the grace period is over.
+    /// A client may have renewed a key, so every replica must have been heard since the key expired, and stand-ins must
+    /// have handed over. While one of them is silent a majority of the owners is enough, once the grace period is over.
     fn sweepable(
         &self,
         view: &View,
@@ -95,7 +96,7 @@ impl Core {
         self.sweepable(view, slot, now_ms, heard_ms).filter(|(until_ms, _)| slot.may_end(*until_ms))
     }
 
-    /// A replica has told its clock, which a sweep may have waited for.
+    /// Queues a sweep that was waiting for a replica's clock.
     pub(super) fn end_if_heard(&mut self, step: &Step<'_>, view: &View, partition: PartitionId) {
         let slot =
             self.partitions[usize::from(partition.number())].as_ref().filter(|slot| slot.may_end(step.now.wall_ms));
@@ -141,7 +142,7 @@ impl Core {
                 }
             }
             Err(why) => {
-                step.out.push(Action::Alarm(format!("partition {partition}: keys that have ended stay: {why:?}")))
+                step.out.push(Action::Alarm(format!("partition {partition}: cannot remove expired keys: {why:?}")))
             }
         }
     }

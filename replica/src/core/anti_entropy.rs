@@ -1,5 +1,5 @@
-//! Anti-entropy: replicas tell each other their clocks, fetch what they lack, fill new owners, and let go of what
-//! others have. Once all clocks are equal and everybody knows, nothing is sent any more.
+//! Anti-entropy: replicas exchange clocks, pull missing events, bootstrap new owners, and drop copies that are no
+//! longer needed. Nothing is sent once all replicas know that their clocks are equal.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -13,10 +13,10 @@ use crate::layout::View;
 use crate::message::{ClockNote, Message, MissingKeys, StreamedRange};
 use crate::partition::{Backlog, Peer};
 
-/// A stream that has not moved for so long is begun anew, perhaps from another source.
+/// A stream without progress for this long is restarted, possibly from another source.
 const STREAM_MS: u64 = 600_000;
 
-/// Of how many logs some is forgotten per tick while all together are too large.
+/// The most logs that are truncated per tick while their total size is over the limit.
 const LOGS_PER_TICK: usize = 8;
 
 impl Core {
@@ -69,7 +69,7 @@ impl Core {
             && slot.is_filling()
             && slot.inbound().is_none()
         {
-            // What a stream that was given up has left out came by other ways: nobody would be asked for it again.
+            // The rest of an abandoned stream may have arrived by other means, and would then never be requested.
             let has_all_of =
                 |node: &NodeId| slot.peers.get(node).is_some_and(|peer| slot.clock().has_all_of(&peer.clock));
             if !replicas.serving.is_empty() && replicas.serving.iter().filter(|node| **node != me).all(has_all_of) {
@@ -85,10 +85,10 @@ impl Core {
             step.out.push(Action::Send(node, Message::Close(partition, actor)));
         }
         let is_orphaned = replicas.serving.is_empty();
-        // On fresh words only.
+        // A copy is dropped only on fresh reports.
         let may_let_go = !owner && replicas.filling.is_empty();
         let everybody = view.alive.iter().copied().filter(|_| is_orphaned);
-        // Where copies are lost, it is filled by what all the others know.
+        // If copies were lost, this node bootstraps from all the other holders.
         let is_filled_by_all = replicas.filling.contains(&me) && replicas.owners_with_lost() > replicas.owners();
         let former = replicas.former.iter().copied().filter(|_| is_filled_by_all);
         let others = replicas.all().chain(everybody).chain(formers.iter().copied()).chain(former);
@@ -100,7 +100,7 @@ impl Core {
             let wants_word = is_orphaned || may_let_go || is_filled_by_all || is_unsure;
             let known = peer.is_some_and(|peer| {
                 let told = peer.told.as_ref().is_some_and(|(in_, told)| *in_ == placement && told == slot.clock());
-                // Who is no replica gets no more of what is written.
+                // A node that is not a replica receives no further writes.
                 let is_covered = if owner { peer.clock == *slot.clock() } else { peer.clock.has_all_of(slot.clock()) };
                 told && is_covered
                     && peer.placement == placement
@@ -116,8 +116,7 @@ impl Core {
         self.verify(step, partition);
     }
 
-    /// Forgets some of the largest log, if all together are too large. (What is kept for owners that do not answer has
-    /// a limit of its own.)
+    /// Truncates the largest logs if their total size is over the limit. Data held as a stand-in has its own limit.
     pub(super) fn bound_logs(&mut self, step: &mut Step<'_>) {
         let slots = self.partitions.iter().flatten().filter(|slot| slot.is_replica());
         let mut logs: Vec<(u64, PartitionId)> = slots.map(|slot| (slot.log_bytes(), slot.id)).collect();
@@ -190,7 +189,7 @@ impl Core {
         self.end_if_heard(step, &view, partition);
     }
 
-    /// Somebody wants to know whether anything of an actor can still come from here.
+    /// Answers whether this node has fenced an actor, and with the events that it has of it.
     pub(super) fn on_close(&mut self, step: &mut Step<'_>, from: NodeId, partition: PartitionId, actor: Actor) {
         let Some(slot) = self.partitions[usize::from(partition.number())].as_ref() else { return };
         if slot.roster.has_fenced(&actor) {
@@ -213,7 +212,7 @@ impl Core {
         }
         let backlog = self
             .quietly(step, partition, |p, txn| Ok((p.backlog(txn, clock)?, p.clock().clone(), p.residual().clone())));
-        // What is sent is durable here: the receiver will count on it.
+        // Send only durable state: the receiver will rely on it.
         let until = Until::OnDisk(self.batch_of(partition));
         match backlog {
             None => {}
@@ -239,7 +238,7 @@ impl Core {
     ) {
         let owner = self.view.as_ref().is_some_and(|view| view.replicas(partition).contains(self.me.node));
         let slot = self.partitions[usize::from(partition.number())].as_ref();
-        // A late answer to a question asked before the partition was dropped or lost here speaks of what is not here.
+        // A late answer to a pull from before the partition was dropped or lost assumes state that is gone.
         let wanted = slot.is_some_and(|slot| slot.is_asking(from) && slot.clock().covers(&missing.asked_with));
         if !owner || !wanted {
             return;
@@ -260,7 +259,7 @@ impl Core {
         if missing.more {
             self.pull(step, partition, from);
         } else {
-            // Whoever waits for this node to know is told at once.
+            // Report the new clock at once: the peer may be waiting for it.
             if let Some(view) = self.view.clone() {
                 self.tell(step, &view, partition, from, false);
             }
@@ -282,7 +281,7 @@ impl Core {
         let has_fallen_behind = self.view.as_ref().is_some_and(serving) && !self.returning.contains(&partition);
         let Some(slot) = self.partitions[usize::from(partition.number())].as_mut() else { return };
         slot.answered(from);
-        // Who could not read it is passed over once: it may be the only one that has this, and be healed by then.
+        // Skip a source with damaged records only once: it may have the only copy, and be repaired by the next try.
         if slot.inbound().is_none() && slot.unreadable_at.take() != Some(from) {
             slot.begin_stream(from, step.now.mono_ms, has_fallen_behind);
             step.out.push(Action::Send(from, Message::Stream(partition, None)));
@@ -310,7 +309,7 @@ impl Core {
         }
     }
 
-    /// Asks again for a range that was lost; begins anew when the source is.
+    /// Requests a lost range again, and abandons the stream if its source is unreachable or stalled.
     fn watch_stream(&mut self, step: &mut Step<'_>, view: &View, partition: PartitionId) {
         let Some(slot) = self.partitions[usize::from(partition.number())].as_mut() else { return };
         let Some((source, cursor, heard_at_ms)) = slot.inbound() else { return };
@@ -322,8 +321,8 @@ impl Core {
         }
     }
 
-    /// One that others may have owned the partition beside is read again once it has all that they have who answer; one
-    /// that was away coordinates again.
+    /// Clears `is_behind` once this node has everything that the reachable holders have, and `was_away` if a majority
+    /// of the owners is reachable too.
     fn settle_what_is_behind(&mut self, view: &View, partition: PartitionId) {
         let (me, replicas) = (self.me.node, view.replicas(partition));
         let slot = self.partitions[usize::from(partition.number())].as_mut();
@@ -336,22 +335,23 @@ impl Core {
         }
     }
 
-    /// Declares this node filled, or drops what it no longer owns, as soon as that is safe.
+    /// Announces that the bootstrap is complete, or drops a partition that this node no longer owns, once that is safe.
     fn settle_ownership(&mut self, step: &mut Step<'_>, partition: PartitionId) {
         let Some(view) = self.view.clone() else { return };
         self.settle_what_is_behind(&view, partition);
         let Some(slot) = self.partitions[usize::from(partition.number())].as_ref() else { return };
         let (me, replicas) = (self.me.node, view.replicas(partition));
         let placement = view.placement_of(partition);
-        // Words from before the layouts that hold now, or of one that does not serve by them, are nothing to rely on.
+        // Ignore reports made under older layouts, or by a node that does not serve under the current ones.
         let covered = |node: &&NodeId| {
             let relies_on = |peer: &Peer| peer.counts_me && peer.serves_by(placement);
             slot.peers.get(node).is_some_and(|peer| relies_on(peer) && slot.clock().has_all_of(&peer.clock))
         };
         if replicas.filling.contains(&me) && replicas.serving.is_empty() {
-            // Nobody serves it: those who would have had lost it before, or perhaps, and have said so. Whoever has all
-            // that there is begins, once everybody has told what they have, and saw nobody who serves then: to such a
-            // one he may have handed it over since. (One that has set its records aside cannot tell what it had.)
+            // No node serves the partition: its targets have all announced that they may have lost it. A node starts
+            // serving once it has everything that every member has reported. Each report must date from when its sender
+            // saw no serving node, to which it could have handed data off since. A node that has set its records aside
+            // cannot report what it had.
             let tells_all = |node: &NodeId| {
                 slot.knows_all_of(node) && slot.peers.get(node).is_some_and(|peer| peer.placement == placement)
             };
@@ -364,11 +364,11 @@ impl Core {
                 self.release(step, Until::OnDisk(self.batch_of(partition)), filled);
             }
         } else if replicas.filling.contains(&me) && slot.inbound().is_none() {
-            // Every owner that answers, and so many that no acknowledged write is missed.
+            // Catch up with every reachable owner, and with enough owners that no acknowledged write is missed.
             let caught_up: Vec<NodeId> = replicas.serving.iter().filter(covered).copied().collect();
             let mut answering = replicas.serving.iter().filter(|node| view.alive.contains(node));
-            // Where copies are lost, those that serve may be fewer than a majority: the rest of it may be among those
-            // that are filled as well.
+            // If copies were lost, the serving owners may be less than a majority. The rest of that majority may be
+            // bootstrapping too.
             let has_lost = replicas.owners_with_lost() > replicas.owners();
             let mut others = replicas.filling.iter().chain(&replicas.former).filter(|node| **node != me && has_lost);
             let knows_the_rest = others.all(|node| !view.alive.contains(node) || slot.knows_all_of(node));
@@ -380,8 +380,8 @@ impl Core {
                 self.release(step, Until::OnDisk(self.batch_of(partition)), filled);
             }
         } else if !replicas.contains(me) && slot.holds_anything() {
-            // Nobody gives a copy away while replicas are being filled: those that serve may be few. And a word from
-            // before the picture last changed may be that of a disk which has gone since.
+            // Keep the copy while replicas are bootstrapping, as few may be serving. A report from before the last view
+            // change may describe a disk that has been lost since.
             let holds_all = |node: &NodeId| {
                 let peer = slot.peers.get(node).filter(|peer| peer.is_fresh && peer.serves_by(placement));
                 peer.is_some_and(|peer| peer.clock.has_all_of(slot.clock()))

@@ -9,14 +9,14 @@ use crate::partition::Moment;
 /// Clock readings further ahead than this are not followed.
 pub(super) const MAX_DRIFT_MS: u64 = 60_000;
 
-/// How often it is said that there are such ones.
+/// The shortest interval between two warnings about such readings.
 const SAY_AGAIN_MS: u64 = 60_000;
 
 impl Core {
-    /// When something is written now.
+    /// Returns the timestamps for a write made now.
     pub(super) fn moment(&mut self, now: Now) -> Moment {
         if self.hlc.last().millis() > now.wall_ms + MAX_DRIFT_MS {
-            // The clock was set back. What is written now is not to be dated ahead until that time has come.
+            // The wall clock was set back. Reset, so that new writes are not dated in the future.
             self.hlc = HybridClock::new(MAX_DRIFT_MS);
         }
         Moment {
@@ -28,13 +28,13 @@ impl Core {
         }
     }
 
-    /// Clock readings of others are followed, so that what is written next is later than what was seen; one that is
-    /// too far ahead is not. (Of what somebody passes on it says nothing of his clock.)
+    /// Advances the clock past another node's timestamp, unless that is too far ahead. There is no warning, because a
+    /// relayed timestamp says nothing about the sender's clock.
     pub(super) fn follow(&mut self, at: Hlc, wall_ms: u64) {
         let _too_far_ahead = self.hlc.observe(at, wall_ms);
     }
 
-    /// The same, of what a node has written just now.
+    /// Like [`Self::follow`], for a write that `writer` has just made. Warns if its clock is too far ahead.
     pub(super) fn follow_writer(&mut self, step: &mut Step<'_>, writer: NodeId, at: Hlc) {
         let Err(FarFuture { ahead_ms, .. }) = self.hlc.observe(at, step.now.wall_ms) else { return };
         if self.clock_said_ms.is_none_or(|said_ms| step.now.mono_ms >= said_ms + SAY_AGAIN_MS) {

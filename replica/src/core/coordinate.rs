@@ -1,4 +1,4 @@
-//! Coordinating requests: how many take part, and when it is enough.
+//! Request coordination: chooses the nodes that take part, and decides when a quorum is reached.
 
 mod explain;
 mod hedge;
@@ -35,18 +35,18 @@ pub(super) struct Pending {
     deadline_ms: u64,
     partition: PartitionId,
     need: Need,
-    /// Who has done its part.
+    /// The nodes that have acknowledged or answered.
     receipt: Receipt,
-    /// Who has said that it cannot.
+    /// The nodes that have declined.
     barren: Vec<NodeId>,
     what: Awaited,
-    /// Those that hold a write and are still being filled.
+    /// Bootstrapping nodes that hold the write.
     being_filled: Vec<(NodeId, AckLevel)>,
-    /// The decisions on who owns what under which it goes on, and who has said to hold it under others.
+    /// The placement under which the request runs, and acknowledgements given under other placements.
     placement: u64,
     elsewhere: Vec<(NodeId, u64, AckLevel)>,
-    /// What it holds, if it reads.
-    #[expect(dead_code, reason = "it weighs until it is dropped")]
+    /// The memory that the request holds.
+    #[expect(dead_code, reason = "it reserves memory until dropped")]
     weight: Option<Reservation>,
 }
 
@@ -59,20 +59,20 @@ enum Awaited {
         reports: BTreeMap<NodeId, OwnerReport>,
         asked: usize,
     },
-    /// A read is kept, to be asked of another should this one be gone; and a write, if it may be.
+    /// A forwarded request. Reads and retryable writes are kept, to be sent to another node if this one fails.
     Forwarded {
         to: NodeId,
         read: Option<Box<Request>>,
         write: Option<Box<Request>>,
-        /// A write that may be only once that node's process is known to have ended.
+        /// A write that may be retried only once the node's process is known to have exited.
         if_ended: Option<Box<Request>>,
-        /// When its answer is given up, if the node has left the picture and may still give one (`in_place`); whether or
-        /// not it is back by then.
+        /// The time until which an answer is awaited after the node became unreachable (see `in_place`), even if it is
+        /// reachable again by then.
         last_words_ms: Option<u64>,
     },
 }
 
-/// A request being coordinated: whose, where, and under which conditions.
+/// A request being coordinated: its origin, partition, quorum and options.
 #[derive(Clone, Copy)]
 struct Task {
     origin: Origin,
@@ -81,17 +81,17 @@ struct Task {
     timeout_ms: u64,
     keeps_session: bool,
     tells: Exposure,
-    /// Of a request that another node has passed on: what that one does of it itself.
+    /// For a forwarded request, the forwarding node and its share of the work.
     shared: Option<(NodeId, Share)>,
     placement: u64,
 }
 
-/// What an owner does itself of a request that it has passed on.
+/// The work that an owner does itself for a request that it forwards.
 #[derive(Clone, Copy)]
 pub(super) enum Share {
-    /// It has looked, and what it would answer to the read has this digest.
+    /// It has read its own copy, with this digest.
     Looked(u64),
-    /// It counts who holds the write.
+    /// It counts the acknowledgements of the write.
     Counts,
 }
 
@@ -159,7 +159,7 @@ impl Core {
             }
             _ => replicas.verdict(need, &Receipt::default(), &candidates),
         };
-        // This node is among them, with a disk or without.
+        // This node is a candidate whether or not it has a disk.
         let disks = candidates.len() - usize::from(self.settings.durability == Durability::Volatile);
         if verdict == Verdict::Hopeless || disks < usize::from(need.on_disk) {
             let answered = candidates.into_iter().filter(|node| replicas.serving.contains(node)).collect();
@@ -219,7 +219,7 @@ impl Core {
         }
     }
 
-    /// Answers with what was found here; if that cannot be read, the next owner does.
+    /// Answers with the local result, or forwards to the next owner if a record is unreadable.
     fn answer_with(&mut self, step: &mut Step<'_>, origin: Origin, request: Request, found: Result<Answer, Failure>) {
         match found {
             Ok(answer) => {
@@ -229,10 +229,10 @@ impl Core {
         }
     }
 
-    /// What this node and the other replicas lack of each other.
+    /// Counts the events that this node and each other replica lack of each other.
     fn entropy(&self, partition: PartitionId) -> Vec<PeerEntropy> {
         let slot = self.partitions.get(usize::from(partition.number())).and_then(Option::as_deref);
-        // One that only stands in lacks nothing.
+        // A stand-in is not expected to have everything.
         let is_replica = self.is_replica(partition);
         let differs = |slot: &Partition| {
             let answers = |node: &NodeId| self.view.as_ref().is_some_and(|view| view.alive.contains(node));
@@ -251,7 +251,7 @@ impl Core {
         slot.filter(|slot| is_replica || slot.holds_anything()).map_or(Vec::new(), differs)
     }
 
-    /// Everybody who could take part: owners that answer, those that stand in for the others, and this node.
+    /// Returns the nodes that could take part: reachable owners, stand-ins for the others, and this node.
     fn candidates(&self, partition: PartitionId) -> Nodes {
         let Some(view) = &self.view else { return Nodes::new() };
         let owners = view.replicas(partition).serving.iter().filter(|node| view.alive.contains(node));
@@ -291,11 +291,11 @@ impl Core {
         }
     }
 
-    /// A node has done its part of a request.
+    /// Counts a node's acknowledgement or answer.
     fn took_part(&mut self, step: &mut Step<'_>, node: NodeId, ticket: Ticket, medium: AckLevel) {
         let Some(partition) = self.pending.get(&ticket).map(|pending| pending.partition) else { return };
-        // One that is being filled is told of every write, and counts as one to come; for an owner only as long as it
-        // stands in for it.
+        // A bootstrapping node receives every write and counts as a future owner. It counts towards the quorum only
+        // while it stands in for an owner.
         let is_to_come = |view: &Arc<View>| {
             view.replicas(partition).filling.contains(&node) && !view.stand_ins(partition).contains(&node)
         };
@@ -314,7 +314,7 @@ impl Core {
         self.settle_one(step, ticket);
     }
 
-    /// A node cannot do its part.
+    /// Records that a node cannot take part.
     pub(super) fn on_nothing(&mut self, step: &mut Step<'_>, from: NodeId, ticket: Ticket) {
         if let Some(pending) = self.pending.get_mut(&ticket) {
             if !pending.barren.contains(&from) {
@@ -325,7 +325,7 @@ impl Core {
         }
     }
 
-    /// Answers a request if it can be, or cannot be any more.
+    /// Answers a request once its quorum is reached or has become impossible.
     fn settle_one(&mut self, step: &mut Step<'_>, ticket: Ticket) {
         self.count_those_filled_since(ticket);
         let Some(pending) = self.pending.get(&ticket) else { return };
@@ -343,7 +343,7 @@ impl Core {
                     let keeps_session = written.seen.is_some();
                     let answer = origin.answer(Answer::Written(Written { receipt, ..*written }));
                     match keeps_session {
-                        // What a session has seen is to be found again, after a power loss too.
+                        // State that a session has seen must survive a power loss too.
                         true => self.release(step, Until::Promised(self.batch_of(partition)), answer),
                         false => step.out.push(answer),
                     }
@@ -354,8 +354,7 @@ impl Core {
         }
     }
 
-    /// Who held a write while it was being filled, and owns the partition by now or stands in for an owner, counts as
-    /// that.
+    /// Counts nodes that acknowledged a write while bootstrapping, and have since become owners or stand-ins.
     fn count_those_filled_since(&mut self, ticket: Ticket) {
         let (Some(pending), Some(view)) = (self.pending.get_mut(&ticket), &self.view) else { return };
         if pending.being_filled.is_empty() {
@@ -374,7 +373,7 @@ impl Core {
         }
     }
 
-    /// Answers what the new picture of the cluster decides: nobody should wait for the deadline.
+    /// Re-evaluates pending requests under a new view, so that none waits for its timeout needlessly.
     pub(super) fn settle_pending(&mut self, step: &mut Step<'_>) {
         self.go_on_under_this_placement(step);
         self.await_last_words(step);
@@ -384,7 +383,7 @@ impl Core {
         }
     }
 
-    /// Answers with what there is.
+    /// Ends a request with the answers received so far.
     fn give_up(&mut self, step: &mut Step<'_>, pending: Pending) {
         let Pending { origin, partition, need, receipt, being_filled, what, .. } = pending;
         let failure = match what {
@@ -409,16 +408,16 @@ impl Core {
 
     fn no_quorum(&self, partition: PartitionId, need: Need, answered: Vec<NodeId>, may_take_effect: bool) -> Failure {
         let serving = self.view.iter().flat_map(|view| view.replicas(partition).serving.iter());
-        // Those too that may take themselves for owners still.
+        // Include previous owners that may still be serving.
         let formers = self.formers.of(partition).iter().filter(|_| need.strict);
-        // And those that are being filled: a write is to be with them as well.
+        // Include bootstrapping nodes, which must receive writes too.
         let counts = need.strict || may_take_effect;
         let filling = self.view.iter().flat_map(|view| view.replicas(partition).filling.iter()).filter(|_| counts);
         let silent = serving.chain(formers).chain(filling).copied().filter(|node| !answered.contains(node)).collect();
         Failure::NoQuorum { needed: need.greatest(), answered, silent, may_take_effect }
     }
 
-    /// Fails what has waited too long.
+    /// Fails or retries the requests that have timed out.
     pub(super) fn expire(&mut self, step: &mut Step<'_>) {
         let until_ms = |pending: &Pending| match pending.what {
             Awaited::Forwarded { last_words_ms: Some(until_ms), .. } => until_ms.min(pending.deadline_ms),

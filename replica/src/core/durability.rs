@@ -7,24 +7,24 @@ use crate::operation::OwnerReport;
 use crate::quorum::AckLevel;
 use crate::store::BatchSeq;
 
-/// What waits for a batch to be flushed.
+/// An action or acknowledgement that waits for a batch to be flushed.
 #[derive(Debug)]
 #[expect(clippy::large_enum_variant, reason = "moved once into its queue and once out; a box would cost more")]
 pub(super) enum Held {
-    /// An action, with the weight of the answer that it carries.
-    Action(Action, #[expect(dead_code, reason = "it weighs until it is dropped")] Option<Reservation>),
-    /// This node holds the write, too.
+    /// An action, with the memory reservation for its answer.
+    Action(Action, #[expect(dead_code, reason = "it reserves memory until dropped")] Option<Reservation>),
+    /// This node's own acknowledgement of a write.
     OwnWrite(Ticket, AckLevel),
-    /// Where this node stands itself.
+    /// This node's own report for an explain request.
     OwnReport(Ticket, Box<OwnerReport>),
 }
 
-/// What something has to wait for.
+/// The durability that an action waits for.
 #[derive(Clone, Copy)]
 pub(super) enum Until {
-    /// The promise made to clients and coordinators.
+    /// The configured durability, as promised to clients and coordinators.
     Promised(BatchSeq),
-    /// The disk: what others will rely on for good.
+    /// A flush, for state that other nodes will rely on permanently.
     OnDisk(BatchSeq),
 }
 
@@ -57,7 +57,7 @@ impl Core {
     }
 
     pub(super) fn hold(&mut self, until: BatchSeq, held: Held) {
-        // Mostly one thing waits for a batch, and room for four is beyond what allocators have at hand.
+        // Usually one item waits per batch, and the default capacity of four exceeds the allocator's fast size classes.
         self.held.entry(until).or_insert_with(|| Vec::with_capacity(1)).push(held);
     }
 
@@ -74,7 +74,7 @@ impl Core {
         (seq > self.flushed).then_some(seq)
     }
 
-    /// What a promise to hold something is worth here, if it is asked to be there.
+    /// Returns the level of this node's acknowledgement when `asked` is requested.
     pub(super) fn promised(&self, asked: AckLevel) -> AckLevel {
         match self.settings.durability {
             Durability::Flushed => AckLevel::Disk,
@@ -83,13 +83,13 @@ impl Core {
         }
     }
 
-    /// What is there of a key, so far as it is in this medium.
+    /// Returns the report, or an empty one if it is to describe a disk that this node does not have.
     pub(super) fn told_of(&self, report: OwnerReport, medium: AckLevel) -> OwnerReport {
         let is_there = medium == AckLevel::Memory || self.settings.durability != Durability::Volatile;
         if is_there { report } else { OwnerReport::default() }
     }
 
-    /// When this node may say that it holds a batch there.
+    /// Returns what an acknowledgement at this level must wait for.
     pub(super) fn held_until(&self, medium: AckLevel, seq: BatchSeq) -> Until {
         if medium == AckLevel::Disk { Until::OnDisk(seq) } else { Until::Promised(seq) }
     }

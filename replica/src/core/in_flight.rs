@@ -1,5 +1,5 @@
-//! What was sent to others and may still be on its way. Who is slow, or has a slow network, asks again for what has not
-//! come yet; were it sent each time, he would be slower still.
+//! Tracks anti-entropy answers that may still be in flight. A slow peer repeats its request before the answer arrives,
+//! and resending each time would slow it down further.
 
 use std::collections::BTreeMap;
 
@@ -8,24 +8,24 @@ use crate::core::ANSWER_MS;
 use crate::id::{NodeId, PartitionId};
 use crate::message::Cursor;
 
-/// A range of a stream that has not come by then was lost: many may be on the way before it.
+/// A stream range is treated as lost after this long. Many others may be queued before it.
 const RANGE_MS: u64 = 6_000;
 
-/// What somebody lacks of a partition.
+/// A peer's request for data of a partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Asked {
-    /// All that is not in this clock.
+    /// All events that are not in this clock.
     Missing(Context),
     /// The range of a stream that begins here.
     Range(Option<Cursor>),
 }
 
-/// The last answers, and when they were sent: of each node and partition one.
+/// The last answer to each node for each partition, and when it was sent.
 #[derive(Debug, Default)]
 pub(super) struct InFlight(BTreeMap<(NodeId, PartitionId), (Asked, u64)>);
 
 impl InFlight {
-    /// Is the answer to this question on its way? Who asks another one has got it, or does not want it any more.
+    /// Returns whether the answer to this request is in flight. A different request supersedes the previous one.
     pub(super) fn has(&mut self, to: NodeId, partition: PartitionId, asked: &Asked, now_ms: u64) -> bool {
         let patience_ms = if matches!(asked, Asked::Range(_)) { RANGE_MS } else { ANSWER_MS };
         let is_coming = self
@@ -38,12 +38,12 @@ impl InFlight {
         is_coming
     }
 
-    /// An answer is sent.
+    /// Records that an answer was sent.
     pub(super) fn note(&mut self, to: NodeId, partition: PartitionId, asked: Asked, now_ms: u64) {
         self.0.insert((to, partition), (asked, now_ms));
     }
 
-    /// What was sent to others is lost.
+    /// Forgets the answers to all nodes but these, since they are lost.
     pub(super) fn keep(&mut self, is_there: impl Fn(&NodeId) -> bool) {
         self.0.retain(|(node, _), _| is_there(node));
     }

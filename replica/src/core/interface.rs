@@ -1,4 +1,4 @@
-//! What a core is told, and what it wants done: everything that passes between it and the shell around it.
+//! The interface between a core and its shell: events, actions and settings.
 
 use std::sync::Arc;
 
@@ -9,95 +9,94 @@ use crate::operation::{Answer, Request, RequestId};
 use crate::partition::MergeNote;
 use crate::store::{Batch, BatchSeq};
 
-/// How often [`Event::Tick`] must come.
+/// The interval at which the shell must send [`Event::Tick`].
 pub const TICK_MS: u64 = 100;
-/// So long a node is still given to answer the writes it was passed on, once it is not counted with any more. One that
-/// is asked to end goes on for half of that.
+/// The time for which a node's answers to forwarded writes are still awaited after it is marked unreachable. A node
+/// that is shutting down keeps answering for half of this.
 pub const LAST_WORDS_MS: u64 = 500;
 
 /// Both clocks of the shell, read once per event.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Now {
-    /// Milliseconds since some start, never going back: for deadlines.
+    /// Monotonic milliseconds since an arbitrary start, for timeouts.
     pub mono_ms: u64,
-    /// Milliseconds since 1970, as the machine believes: for hybrid clock readings.
+    /// Wall-clock milliseconds since 1970, for the hybrid clock and TTLs.
     pub wall_ms: u64,
 }
 
-/// When a write counts as held by this node.
+/// The point at which this node acknowledges a write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Durability {
     /// Once its batch is flushed.
     Flushed,
-    /// At once; what other nodes rely on still waits for the flush.
+    /// At once. State that other nodes rely on is still sent only after the flush.
     Applied,
-    /// At once, and for as long as the node runs: it has no disk, and nobody is told that anything is on one.
+    /// At once. The node has no disk, keeps data only while it runs, and never reports a write as on disk.
     Volatile,
 }
 
-/// When a write goes to the next owner, as the node that it was passed on to has not answered. Only what can be done twice
-/// does ([`Write::may_be_repeated`](crate::Write::may_be_repeated),
+/// The condition for retrying a forwarded write on the next owner when its coordinator has not answered. Only
+/// idempotent writes are retried ([`Write::may_be_repeated`](crate::Write::may_be_repeated),
 /// [`Procedures::may_be_repeated`](crate::Procedures::may_be_repeated)).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RetryPolicy {
-    /// It fails, and may take effect.
+    /// Never retry. The write fails, and may take effect.
     Never,
-    /// If that node's process has ended ([`Event::Ended`]), and the write is of less than 32 KiB. Where a shell sends what
-    /// an event tells before it stores what it writes, such a node keeps nothing of it that the others have not heard.
+    /// Retry if the coordinator's process has exited ([`Event::Ended`]) and the write is under 32 KiB. If the shell
+    /// sends an event's messages before it stores the batch, that node has stored nothing that it did not send.
     IfEnded,
-    /// Whenever that node has left the picture. It may have written it, told nobody, and be back: then what was written
-    /// over or removed since comes back with it.
+    /// Retry whenever the coordinator becomes unreachable. It may have stored the write without sending it. If it
+    /// returns, a value that was overwritten or removed since then reappears.
     IfGone,
 }
 
-/// What a node keeps for owners that do not answer.
+/// Statistics on the data that a node holds as a stand-in for unreachable owners.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct HintStats {
-    /// How much that is, about.
+    /// The approximate size of that data.
     pub bytes: u64,
-    /// How many writes it did not take, as it keeps as much as it may.
+    /// The number of writes refused because the size limit was reached.
     pub refused: u64,
 }
 
-/// What the shell decides.
+/// The settings of a core, chosen by its shell.
 #[derive(Clone, Copy, Debug)]
 pub struct Settings {
-    /// When a write counts.
+    /// The point at which a write is acknowledged.
     pub durability: Durability,
-    /// After how long a request fails for want of owners.
+    /// The default time after which a request without a quorum fails.
     pub timeout_ms: u64,
-    /// When a write is passed on once more.
+    /// The condition for retrying a forwarded write.
     pub repeats_writes: RetryPolicy,
-    /// About how much one anti-entropy answer carries; a single cell is never cut.
+    /// The approximate size of one anti-entropy answer. A cell is never split.
     pub answer_bytes: usize,
-    /// How much the siblings of a cell may come to, together: each owner's must fit one message with those of the
-    /// others.
+    /// The limit on the total size of a cell's siblings. Those of all owners together must fit one message.
     pub cell_bytes: u64,
-    /// The greatest state of a key that is sent for a read.
+    /// The limit on the size of a key's state that is sent for a read.
     pub state_bytes: usize,
-    /// How many bytes one request may read into memory, and how many one procedure call may write. A request that needs
-    /// more fails with [`Failure::TooMuch`](crate::Failure::TooMuch) and changes nothing. Unlimited by default.
+    /// The most bytes that one request may read into memory, and that one procedure call may write. A request that
+    /// needs more fails with [`Failure::TooMuch`](crate::Failure::TooMuch) and changes nothing. Unlimited by default.
     pub request_bytes: usize,
-    /// About how much this core keeps for owners that do not answer; beyond that it does not stand in.
+    /// The approximate limit on data held for unreachable owners. Beyond it, this core refuses to stand in.
     pub stand_in_bytes: u64,
-    /// About how large the logs of this core's partitions are together while owners are away; those are streamed the
-    /// partitions then.
+    /// The approximate limit on the total size of this core's logs. Beyond it they are truncated, and absent owners are
+    /// later sent whole partitions.
     pub log_bytes: u64,
-    /// How much is streamed per second to those that are being filled.
+    /// The rate limit for streaming partitions to other nodes.
     pub stream_bytes_per_s: u64,
-    /// How much a scrub reads per second.
+    /// The rate limit for the scrub's reads.
     pub scrub_bytes_per_s: u64,
-    /// How long it rests when it has read everything.
+    /// The pause between two scrubs.
     pub scrub_every_ms: u64,
-    /// How often two replicas compare their sums, at most.
+    /// The shortest interval between two comparisons of hash trees with the same replica.
     pub verify_every_ms: u64,
-    /// How long ago a node must have started again before its earlier runs are counted as over once for all. A copy of
-    /// its data directory that has run on out of reach for longer than that brings nothing back with it.
+    /// The time after a node's restart before its earlier incarnations may be sealed. Writes made by a copy of its data
+    /// directory that stays unreachable for longer than this are lost.
     pub over_after_ms: u64,
     /// While an owner is silent, a majority of the owners removes the keys that have been expired for this long. 0: never.
     pub expiry_grace_ms: u64,
-    /// Has every node [`Capabilities::LABELS`](crate::Capabilities::LABELS)? If not, a TTL is written for the whole key: such a
-    /// node would not carry a value's own TTL over to the value that replaces it.
+    /// Whether every node has [`Capabilities::LABELS`](crate::Capabilities::LABELS). If not, TTLs are written for the
+    /// whole key, because an older node would not carry a value's own TTL over to the value that replaces it.
     pub labels_ttls: bool,
 }
 
@@ -124,64 +123,64 @@ impl Default for Settings {
     }
 }
 
-/// What happens to a core.
+/// An input to a core.
 #[derive(Clone, Debug)]
 pub enum Event {
-    /// A client asks.
+    /// A client's request.
     Client(RequestId, Request),
-    /// Another node says something.
+    /// A message from another node.
     Peer(NodeId, Message),
     /// Every batch up to this one is on disk.
     Flushed(BatchSeq),
     /// [`TICK_MS`] have passed.
     Tick,
-    /// The time that [`Core::due_ms`](crate::Core::due_ms) named has come.
+    /// The time given by [`Core::due_ms`](crate::Core::due_ms) has come.
     Due,
-    /// The picture of the cluster has changed.
+    /// The view of the cluster has changed.
     View(Arc<View>),
-    /// The process of a node has ended: its connection was closed, and its machine says that nobody listens there.
+    /// A node's process has exited: its connection closed, and its host refuses new ones.
     Ended(NodeId),
-    /// Mint under this incarnation from now on; it is on disk.
+    /// Mint under this incarnation from now on. The shell has already stored it durably.
     Reincarnate(Incarnation),
-    /// Read everything once, from now on, within the budget.
+    /// Start a scrub within the rate limit, unless one is running.
     Scrub,
 }
 
-/// What a core wants done, in this order.
+/// An output of a core. The shell performs actions in order.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Action {
-    /// Write this atomically; it is visible to the next event, and flushed sometime: say so then.
+    /// Write this batch atomically. The next event must see it. Send [`Event::Flushed`] once it is on disk.
     Write(Batch),
-    /// Send this. It may get lost.
+    /// Send a message to a node. Delivery is not guaranteed.
     Send(NodeId, Message),
     /// Answer a client.
     Answer(RequestId, Answer),
     /// A merge changed something.
     Merged(MergeReport),
-    /// This node holds everything of the partition now, by the decisions that [`View::placement`] names: if others hold
-    /// by now, it means nothing.
+    /// The bootstrap of the partition is complete under this [`View::placement`]. Ignore the action if the placement
+    /// has changed since.
     Filled(PartitionId, u64),
-    /// This node holds nothing of the partition any more.
+    /// This node no longer holds the partition.
     Dropped(PartitionId),
-    /// This run of the node has to end: another node knows more of its writes than it does itself, as its disk is an
-    /// old copy, or it has written as much to a partition as one run can. Nothing is written until a new incarnation is
-    /// given. With the node that said so, of whose message nothing was taken.
+    /// The node needs a new incarnation, and coordinates no writes until [`Event::Reincarnate`]. With a node id: that
+    /// peer knows writes of this incarnation that the disk lacks, because the disk is an old copy; its message was not
+    /// applied. With `None`: a partition's dot counter has reached the rollover limit.
     Amnesia(Option<NodeId>),
-    /// This node speaks of events of a run of a member that the member list does not have, and that cannot have begun yet.
-    /// Nothing of its message was taken.
+    /// The given node sent events of an incarnation that is not in the member list and cannot have started yet. Its
+    /// message was not applied.
     Disbelieved(NodeId),
-    /// This node dates what it writes so many milliseconds after this machine's clock, more than is followed: one of the two
-    /// clocks is wrong. Said once a minute.
+    /// The given node's timestamps are this many milliseconds ahead of the local clock, too far to follow. One of the
+    /// two clocks is wrong. Reported at most once a minute.
     ClockAhead(NodeId, u64),
-    /// Something that must not happen, did; nothing was lost by it here. For the operator.
+    /// A report of damage or of a violated invariant, for the operator's log. Handling it lost no data here.
     Alarm(String),
 }
 
-/// A merge, with where it came from.
+/// A merge and its source.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MergeReport {
     /// The node whose state or event was merged.
     pub from: NodeId,
-    /// What changed.
+    /// The change that the merge made.
     pub note: MergeNote,
 }

@@ -1,13 +1,13 @@
-//! Who may take themselves for owners of a partition still, although they are none in this node's picture.
+//! Tracks previous owners that may still serve a partition because they have not seen the new layout.
 //!
-//! News of a move travels: one that served, or was to, goes on answering for the partition until it has heard that it
-//! does not any more. A strict write counts it among those that lack the write until it has said so itself
-//! ([`Replicas`]: `is_missing_at_few`). What is not known by a node that hears of a layout only when that has been
-//! replaced is who owned the partition in between: it counts everybody. One that is dead would never say that it did
-//! not, so others are asked: whom one of them does not count, by the same layouts, is no owner in anybody's picture.
+//! A node that served or was bootstrapping a partition keeps answering for it until it learns of the move. A strict
+//! write counts it among the nodes that lack the write, until it reports that it no longer serves (`is_missing_at_few`
+//! of [`Replicas`]). A node that skipped a layout cannot know who owned the partition in between, so it counts every
+//! member. A dead node never reports, so other nodes are asked too: if one of them, under the same layouts, does not
+//! count a node, then that node is an owner in no view.
 //!
-//! Invariant: a node leaves nobody out, as others rely on its word. So it counts everybody when it joins, too, and when
-//! it starts with a list on disk that is not of the layouts which hold.
+//! Invariant: a node's list omits no possible owner, because others rely on it. So it also counts every member when it
+//! joins, and when it starts with a stored list from other layouts.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -19,7 +19,7 @@ use crate::message::Message;
 use crate::record;
 
 impl Core {
-    /// The picture was one, if any, and is another.
+    /// Updates the previous owners after a view change.
     pub(super) fn note_formers(&mut self, step: &mut Step<'_>, before: Option<&View>, view: &View) {
         let members: BTreeSet<NodeId> = view.members.current().map(|(node, _)| *node).collect();
         let is_another_member = |node: &NodeId| *node != view.me && members.contains(node);
@@ -41,16 +41,16 @@ impl Core {
         }
     }
 
-    /// Formers that do not say themselves to hold the partition.
+    /// Returns the previous owners that do not claim to hold the partition.
     fn formers_in_doubt(&self, view: &View, partition: PartitionId) -> Vec<NodeId> {
         let holders = &view.replicas(partition).former;
         self.formers.of(partition).iter().copied().filter(|node| !holders.contains(node)).collect()
     }
 
-    /// Asks after those: the replicas, and another member in each round, as all replicas may be new.
+    /// Asks about those previous owners: all replicas, and one other member per round, since all replicas may be new.
     ///
-    /// A replica has the word of those who answer from themselves. Any other node wants to know for when it is asked, and
-    /// does not go on asking for the dead.
+    /// A replica hears from reachable previous owners directly, and asks only about the others. A non-replica needs the
+    /// list only in case it coordinates, and does not keep asking about dead nodes.
     pub(super) fn ask_after_formers(&self, step: &mut Step<'_>, view: &View, partition: PartitionId) {
         let is_wanted = |node: &NodeId| view.alive.contains(node) != self.is_replica(partition);
         if !self.formers_in_doubt(view, partition).iter().any(is_wanted) {
@@ -77,7 +77,7 @@ impl Core {
         }
     }
 
-    /// A node does not take itself for an owner: no write waits for its word any more.
+    /// Records that a node no longer considers itself an owner, so that writes stop waiting for it.
     pub(super) fn forget_former(&mut self, step: &mut Step<'_>, partition: PartitionId, node: NodeId) {
         if self.formers.forget(partition, node) {
             self.keep_formers(step, partition);
@@ -85,7 +85,7 @@ impl Core {
         }
     }
 
-    /// Has the disk know who the formers of a partition are. No answer waits for that.
+    /// Stores a partition's previous owners. No answer waits for this write.
     fn keep_formers(&mut self, step: &mut Step<'_>, partition: PartitionId) {
         let Some(view) = &self.view else { return };
         if step.edits.is_empty() {
@@ -96,8 +96,8 @@ impl Core {
     }
 }
 
-/// Who may have owned anything between two pictures, though neither shows it. Before the first layout it was enough to be
-/// a member; and to one who joins all members are new.
+/// Returns the nodes that may have owned partitions between two views without showing in either. Before the first
+/// layout every member could be an owner, and to a joining node all members are new.
 fn owners_unseen(before: &View, view: &View) -> BTreeSet<NodeId> {
     let (were, are) = (&before.members, &view.members);
     let has_skipped = are.layouts.skip_some_of(&were.layouts);
@@ -105,18 +105,18 @@ fn owners_unseen(before: &View, view: &View) -> BTreeSet<NodeId> {
     are.current().map(|(node, _)| *node).filter(|node| has_skipped || came_before_layouts(node)).collect()
 }
 
-/// Nobody.
+/// The empty set.
 static NOBODY: BTreeSet<NodeId> = BTreeSet::new();
 
 #[derive(Debug, Default)]
 pub(super) struct PreviousOwners {
     nodes: BTreeMap<PartitionId, BTreeSet<NodeId>>,
-    /// Until the first picture: by which placement those on disk were noted.
+    /// The placement under which each stored list was written. Kept until the first view.
     loaded: BTreeMap<PartitionId, u64>,
 }
 
 impl PreviousOwners {
-    /// Takes the record of a partition. That of an earlier release names no placement.
+    /// Loads a partition's record. The older format has no placement.
     pub(super) fn load(&mut self, partition: PartitionId, kept: &[u8]) -> Result<(), StoreError> {
         self.set(partition, record::decode(kept)?);
         if let Ok((_, placement)) = record::decode::<(Vec<NodeId>, u64)>(kept) {
@@ -125,9 +125,9 @@ impl PreviousOwners {
         Ok(())
     }
 
-    /// The picture of a partition was one, and is another.
+    /// Updates the list from the old and new replicas of a partition, and returns whether it changed.
     ///
-    /// `between`: those who may have owned it in the meantime. Says whether that changed anything.
+    /// `between` gives the nodes that may have owned it in the meantime.
     fn note(
         &mut self,
         partition: PartitionId,
@@ -150,7 +150,7 @@ impl PreviousOwners {
         has_changed
     }
 
-    /// These, as far as there are any.
+    /// Replaces a partition's list.
     fn set(&mut self, partition: PartitionId, formers: BTreeSet<NodeId>) {
         if formers.is_empty() {
             self.nodes.remove(&partition);
@@ -159,7 +159,7 @@ impl PreviousOwners {
         }
     }
 
-    /// Says whether it was one.
+    /// Removes a node, and returns whether it was listed.
     fn forget(&mut self, partition: PartitionId, node: NodeId) -> bool {
         let Some(formers) = self.nodes.get_mut(&partition) else { return false };
         let was = formers.remove(&node);
@@ -169,13 +169,13 @@ impl PreviousOwners {
         was
     }
 
-    /// Only these nodes are there still.
+    /// Keeps only the nodes that satisfy the predicate.
     fn keep(&mut self, is_there: impl Fn(&NodeId) -> bool) {
         self.nodes.values_mut().for_each(|formers| formers.retain(&is_there));
         self.nodes.retain(|_, formers| !formers.is_empty());
     }
 
-    /// Those of a partition.
+    /// Returns the previous owners of a partition.
     pub(super) fn of(&self, partition: PartitionId) -> &BTreeSet<NodeId> {
         self.nodes.get(&partition).unwrap_or(&NOBODY)
     }

@@ -1,5 +1,5 @@
-//! How much the values weigh that wait for other nodes: nobody knows how large one is before it was looked at, and a
-//! thousand reads of large ones are begun in a moment.
+//! Counts the memory of values held by pending requests. A value's size is unknown until it is read, and a thousand
+//! large reads can start at once.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -8,22 +8,22 @@ use crate::core::Action;
 use crate::message::Message;
 use crate::operation::Answer;
 
-/// Smaller answers are not weighed while they wait: the number of requests in flight bounds them.
+/// Smaller answers are not counted while they wait: the number of requests in flight bounds them.
 const WEIGHED_FROM_BYTES: usize = 4 * 1024;
 
-/// What the reads hold together that wait for other nodes: those of one core, or of all that share these scales.
+/// A counter of the memory held by pending reads. Clones share it, so it can cover several cores.
 #[derive(Clone, Debug, Default)]
 pub struct ReadBudget(Arc<AtomicUsize>);
 
 impl ReadBudget {
-    /// About how many bytes of values that is. A read that is answered at once holds none: whoever has many to begin
-    /// looks at this in between.
+    /// Returns the approximate bytes of values held. A read that is answered at once holds none. A caller with many
+    /// reads to start should check this between them.
     #[must_use]
     pub fn bytes(&self) -> usize {
         self.0.load(Ordering::Relaxed)
     }
 
-    /// Counts the values of an answer, as long as it is on its way to whoever has asked.
+    /// Counts the values of an answer until the reservation is dropped.
     #[must_use]
     pub fn weigh_answer(&self, answer: &Answer) -> Reservation {
         self.weigh(answer.size_bytes())
@@ -49,7 +49,7 @@ impl ReadBudget {
     }
 }
 
-/// What a read holds on the [`ReadBudget`], until this is dropped.
+/// Bytes counted in a [`ReadBudget`] until this is dropped.
 #[derive(Debug)]
 pub struct Reservation {
     scales: ReadBudget,

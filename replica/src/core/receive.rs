@@ -12,17 +12,17 @@ impl Core {
         self.hedges.heard(from);
         let partition = message.partition();
         if !message.is_sound() {
-            let what = format!("partition {partition}: node {from} sends events that cannot be");
+            let what = format!("partition {partition}: ignored invalid events from node {from}");
             return step.out.push(Action::Alarm(what));
         }
         if let Some(slot) = self.partitions[usize::from(partition.number())].as_ref() {
-            // It may be shown whatever is here.
+            // The peer may now learn of any event here.
             slot.show();
             if message.goes_beyond(&slot.last_event()) {
                 if !std::mem::replace(&mut self.amnesia, true) {
                     step.out.push(Action::Amnesia(Some(from)));
                 }
-                // Who asks is answered all the same: that nothing is written here before this node has another run.
+                // A request is still answered, though no write is made before this node has a new incarnation.
                 if !message.is_request() {
                     return;
                 }
@@ -99,7 +99,7 @@ impl Core {
         step.out.extend(merged);
         if let Some(dot) = joined.double_spent {
             step.out.push(Action::Alarm(format!(
-                "dot {dot} names two different writes: node {from} and this one disagree; its actor is in use twice"
+                "dot {dot} names different writes here and on node {from}: two processes have written as the same actor"
             )));
         }
     }

@@ -1,4 +1,4 @@
-//! What other nodes' coordinators ask of this one: hold a delta, show a key.
+//! The replica's side of a request: applies deltas and returns the state of keys.
 
 use crate::core::durability::{Held, Until};
 use crate::core::{Action, Core, Step};
@@ -8,7 +8,7 @@ use crate::operation::Read;
 use crate::quorum::AckLevel;
 
 impl Core {
-    /// Takes events that a node has sent, and tells the one that counts who holds them.
+    /// Applies a delta, and acknowledges it to the node that counts the quorum.
     pub(super) fn on_delta(
         &mut self,
         step: &mut Step<'_>,
@@ -18,7 +18,7 @@ impl Core {
         medium: AckLevel,
         changes: &[Change],
     ) {
-        // What an earlier run of a node wrote last is taken from those that hold it: by then it can be closed.
+        // Reject deltas of a fenced incarnation, so that it can be closed. Anti-entropy brings its last writes.
         let slot = self.partitions[usize::from(partition.number())].as_ref();
         if slot.is_some_and(|slot| changes.iter().any(|change| slot.roster.has_fenced(&change.dot.actor))) {
             return;
@@ -46,8 +46,7 @@ impl Core {
         self.say_held(step, counting, ticket, partition, medium);
     }
 
-    /// Tells the node that counts, perhaps this one, that this one holds what it has of the partition by now, once it
-    /// does.
+    /// Acknowledges a write to the counting node, possibly this one, once the partition's last batch is durable enough.
     pub(super) fn say_held(
         &mut self,
         step: &mut Step<'_>,
@@ -86,8 +85,7 @@ impl Core {
         let me = self.me.node;
         let serves = self.view.as_ref().is_some_and(|view| view.replicas(partition).serving.contains(&me));
         let counts = serves && self.can_be_read(partition);
-        // One that stands in for an owner, while it is being filled or at any time, tells what it has, and nothing of
-        // what it has not.
+        // A stand-in or bootstrapping node reports what it has, but never that a key is absent.
         let tells = counts || !serves;
         let looked = self.quietly(step, partition, |p, txn| {
             if !tells {
@@ -97,14 +95,14 @@ impl Core {
             match own == digest {
                 true if own == 0 && !counts => Ok(None),
                 true => Ok(Some(None)),
-                // What was removed there is told, though it is no answer.
+                // Removals are still reported, though they do not count as an answer.
                 false if own == 0 && !counts && !p.holds_anything() => Ok(None),
                 false => Ok(p.view(txn, key, read)?.map(Some)),
             }
         });
         let reply = match looked.flatten() {
             None => Message::FetchedNothing(ticket, partition),
-            // Somebody with another picture may take it for an owner.
+            // A node with another view may take this one for an owner.
             Some(state) if !serves => {
                 let state = state.map(|view| Box::new((view.state, view.clock)));
                 Message::FetchedAside(ticket, partition, state)
@@ -134,7 +132,7 @@ impl Core {
     }
 }
 
-/// About what the events will take here.
+/// Estimates the stored size of changes.
 pub(super) fn bytes_of(changes: &[Change]) -> u64 {
     let size = |change: &Change| {
         let place = change.place.name_bytes();

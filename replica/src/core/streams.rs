@@ -1,8 +1,6 @@
-//! Streams that go out, at the speed that the shell allows: whoever copies a partition must not hold up those whose
-//! requests are answered meanwhile. (Dynamo, 2007, section 6.5: background tasks get what the foreground leaves.)
+//! Throttles outgoing partition streams, so that they do not delay client requests (Dynamo, 2007, section 6.5).
 //!
-//! One range after the other: those that wait to go on come before those that wait to begin, so that however slow it
-//! is, what has begun comes to its end.
+//! Ranges are sent one at a time. Streams in progress go before new ones, so that they finish even at a low rate.
 
 use std::collections::VecDeque;
 
@@ -12,11 +10,11 @@ use crate::core::{Action, Core, Step};
 use crate::id::{NodeId, PartitionId};
 use crate::message::{Cursor, Message};
 
-/// How long a range counts at most: everybody who waits has a turn before giving up, and what came while it was slow
-/// does not outlast that by much.
+/// The longest delay charged for one range. This gives every receiver a turn before it times out, and keeps a low rate
+/// from having an effect long after it was raised.
 const RANGE_US: u64 = 500_000;
 
-/// Who waits for the next range of what, from where.
+/// A node's request for the next range of a partition.
 #[derive(Debug)]
 struct Waiting {
     to: NodeId,
@@ -27,17 +25,17 @@ struct Waiting {
 /// Ranges that were asked for.
 #[derive(Debug, Default)]
 pub(super) struct Streams {
-    /// Of each node and partition one at most.
+    /// At most one request per node and partition.
     waiting: VecDeque<Waiting>,
-    /// When the next may go, in microseconds.
+    /// The earliest time for the next range, in microseconds.
     free_at_us: u64,
-    /// Has a range gone out since somebody asked?
+    /// Whether a range was sent since the flag was last taken.
     has_sent: bool,
 }
 
 impl Streams {
     fn ask(&mut self, asked: Waiting) {
-        // Who asks again has waited long enough to do so, and stands where it stood.
+        // A repeated request keeps its place in the queue.
         let same = |it: &Waiting| (it.to, it.partition) == (asked.to, asked.partition);
         match self.waiting.iter_mut().find(|it| same(it)) {
             Some(before) => *before = asked,
@@ -50,14 +48,14 @@ impl Streams {
         self.waiting.remove(begun.unwrap_or(0))
     }
 
-    /// When the next range may go, if one waits.
+    /// Returns when the next range may be sent, if one is waiting.
     pub(super) fn next_ms(&self) -> Option<u64> {
         (!self.waiting.is_empty()).then(|| self.free_at_us.div_ceil(1_000))
     }
 }
 
 impl Core {
-    /// Has anything of a partition been copied to another node since this was last asked?
+    /// Returns whether any range was streamed to another node since the last call.
     pub fn take_streamed(&mut self) -> bool {
         std::mem::take(&mut self.streams.has_sent)
     }
@@ -70,7 +68,7 @@ impl Core {
         self.send_streams(step);
     }
 
-    /// Sends the ranges whose time has come.
+    /// Sends the ranges that the rate limit allows.
     pub(super) fn send_streams(&mut self, step: &mut Step<'_>) {
         let now_us = step.now.mono_ms * 1_000;
         while self.streams.free_at_us <= now_us
@@ -78,7 +76,7 @@ impl Core {
         {
             let streamed = self.quietly(step, partition, |p, txn| p.stream_range(txn, after));
             let Some((range, bytes)) = streamed else {
-                // What is damaged is found, and healed.
+                // The scrub finds the damage and starts its repair.
                 self.scrub_now();
                 step.out.push(Action::Send(to, Message::Unreadable(partition)));
                 continue;

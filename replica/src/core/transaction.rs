@@ -49,7 +49,7 @@ impl Core {
         outcome
     }
 
-    /// The same where nobody waits for the outcome: a failing store is for the operator.
+    /// Like [`Self::on_partition`], for background work: a store error becomes an alarm.
     pub(super) fn quietly<R>(
         &mut self,
         step: &mut Step<'_>,
@@ -65,8 +65,8 @@ impl Core {
         }
     }
 
-    /// Does what concerns another partition than the event has changed so far: each change is made beside a copy of
-    /// what the event has changed, to be taken back if it fails, and that is put aside.
+    /// Runs `work` with an empty set of edits, and merges them into the event's batch afterwards. The work does not see
+    /// the event's earlier edits, so it must concern another partition.
     pub(super) fn apart(&mut self, step: &mut Step<'_>, work: impl FnOnce(&mut Self, &mut Step<'_>)) {
         let of_others = std::mem::take(&mut step.edits);
         work(self, step);

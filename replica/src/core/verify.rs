@@ -1,9 +1,9 @@
-//! Comparing replicas with equal clocks by the sums of what they have. The first of the owners that answer asks the
-//! others, in quiet moments, and goes down the tree where they differ; see [`HashTree`](crate::HashTree).
+//! Verification: compares the checksums of replicas with equal clocks, and drives the scrub. The coordinator asks the
+//! other owners while the partition is idle, and descends the [`HashTree`](crate::HashTree) where they differ.
 //!
-//! Nothing is done about a difference before the same was seen [`SUSPICIONS`] times, each time under one clock that all
-//! owners have: read repair may be ahead of the clock for a while, and some event be under way. Sums differ by the
-//! exclusive or of what the keys contribute that differ, so writes to others in between change nothing of it.
+//! A difference is repaired only after it was seen [`SUSPICIONS`] times, each time under a clock that all owners share,
+//! because read repair can be ahead of the clock while an event is in flight. Checksums differ by the XOR of the
+//! differing keys, so writes to other keys in between do not change the difference.
 
 use std::collections::BTreeSet;
 
@@ -16,31 +16,31 @@ use crate::operation::ByteString;
 use crate::partition::{NO_QUESTION, Partition};
 use crate::quorum::AckLevel;
 
-/// How often a difference must have been seen before something is done about it.
+/// The number of times that a difference must be seen before it is repaired.
 const SUSPICIONS: u32 = 3;
-/// How many nodes of the tree, leaves of these and keys of those are looked at in one go.
+/// The most tree nodes, leaves or keys that one step examines.
 const AT_ONCE: usize = 16;
 
-/// Where a scrub stands: reading a partition, or waiting for the next time.
+/// The progress of the scrub.
 #[derive(Debug, Default)]
 pub(super) struct Scrubbing {
     /// The partition being read.
     at: u16,
-    /// It has been through once and waits until then.
+    /// The end of the pause after a complete scrub.
     rests_until_ms: Option<u64>,
-    /// What could not be read meanwhile: it is said once.
+    /// Partitions that could not be read, so that each is reported once.
     given_up: BTreeSet<PartitionId>,
 }
 
 impl Scrubbing {
-    /// The partition being read, if it does not rest.
+    /// Returns the partition being read, or `None` between scrubs.
     pub(super) fn at(&self) -> Option<u16> {
         self.rests_until_ms.is_none().then_some(self.at)
     }
 }
 
 impl Core {
-    /// Reads on, within the budget of one tick.
+    /// Continues the scrub within the budget of one tick.
     pub(super) fn scrub(&mut self, step: &mut Step<'_>) {
         let now_ms = step.now.mono_ms;
         let mut left = (self.settings.scrub_bytes_per_s / 10).max(1) as usize;
@@ -60,7 +60,7 @@ impl Core {
         }
     }
 
-    /// Reads what has come since the last scrub: until then nobody knows how large it is, and it cannot be compared.
+    /// Scrubs partitions acquired since the last scrub. Until then their size and checksums are unknown.
     fn scrub_unread(&mut self, step: &mut Step<'_>, mut left: usize) {
         let is_unread = |slot: &Partition| {
             let is_known = slot.bytes().is_some() || self.scrubbing.given_up.contains(&slot.id);
@@ -81,10 +81,10 @@ impl Core {
         }
     }
 
-    /// Reads on in one partition; says whether it is through.
+    /// Continues the scrub of one partition, and returns whether it is done.
     fn scrub_one(&mut self, step: &mut Step<'_>, partition: PartitionId, left: &mut usize) -> bool {
         let Some(found) = self.quietly(step, partition, |p, txn| p.scrub(txn, *left)) else {
-            return true; // it cannot be read, which was said
+            return true; // unreadable, and already reported
         };
         if found.is_first || !found.damage.is_empty() {
             self.doubt(step, partition);
@@ -103,8 +103,8 @@ impl Core {
         }
     }
 
-    /// Damage was found here, or may have happened since the last run: the one who compares is told, and compares with
-    /// everybody again if it is this node.
+    /// Triggers a new comparison after damage was found, or may have occurred while the node was down. Notifies the
+    /// coordinator, unless that is this node.
     fn doubt(&mut self, step: &mut Step<'_>, partition: PartitionId) {
         let Some(view) = self.view.clone() else { return };
         let Some(slot) = self.partitions[usize::from(partition.number())].as_mut() else { return };
@@ -117,7 +117,7 @@ impl Core {
         }
     }
 
-    /// Asks the other owners for their sums, if this node is the one to ask and all have the same clock.
+    /// Asks the other owners for their checksums, if this node is the coordinator and all clocks are equal.
     pub(super) fn verify(&mut self, step: &mut Step<'_>, partition: PartitionId) {
         let slot = self.partitions[usize::from(partition.number())].as_ref();
         if slot.is_some_and(|slot| !slot.unreadable.is_empty() && slot.agrees_with_any()) {
@@ -138,8 +138,8 @@ impl Core {
         }
     }
 
-    /// Is this node the first owner, does every node answer and nobody else hold anything, and do all owners have the
-    /// same clock?
+    /// Returns whether this node is the coordinator, all members are reachable, only owners hold data, and their clocks
+    /// are equal.
     fn may_verify(&self, partition: PartitionId) -> bool {
         let Some(view) = &self.view else { return false };
         let Some(slot) = self.partitions[usize::from(partition.number())].as_ref() else { return false };
@@ -147,7 +147,7 @@ impl Core {
         let has_clock = |node: &NodeId| {
             *node == self.me.node || slot.peers.get(node).is_some_and(|peer| peer.clock == *slot.clock())
         };
-        // A node that is away may know of a removal that nobody else has heard of.
+        // An unreachable node may know of a removal that no other node has.
         view.members.current().all(|(node, _)| view.alive.contains(node))
             && view.coordinator(partition) == Some(self.me.node)
             && replicas.filling.is_empty()
@@ -168,7 +168,7 @@ impl Core {
         let asks = self.view.as_ref().is_some_and(|view| view.coordinator(partition) == Some(self.me.node));
         let Some(slot) = self.partitions[usize::from(partition.number())].as_mut() else { return };
         if *slot.clock() != comparison.clock || slot.tree().is_none() {
-            return; // one of them has moved on; there will be another time
+            return; // one side has changed; a later round compares again
         }
         let reply = match comparison.what {
             Compared::Root(root, _) if asks => {
@@ -216,8 +216,8 @@ impl Core {
         }
     }
 
-    /// Another owner's keys in leaves that differ: asks for those that are not the same, and heals those it does not
-    /// have.
+    /// Handles another owner's key digests for differing leaves: requests the keys that differ, and repairs those that
+    /// it lacks.
     fn on_digests(
         &mut self,
         step: &mut Step<'_>,
@@ -259,7 +259,7 @@ impl Core {
         }
     }
 
-    /// Writes anew what one of two replicas with equal clocks has and the other has not.
+    /// Rewrites the values that only one of two replicas with equal clocks has.
     fn heal(&mut self, step: &mut Step<'_>, from: NodeId, partition: PartitionId, states: Vec<KeyState>) {
         let Some(slot) = self.partitions[usize::from(partition.number())].as_ref() else { return };
         if !self.may_verify(partition) || slot.suspected(from, SUSPICIONS).is_empty() {
@@ -279,7 +279,7 @@ impl Core {
         let names: Vec<String> =
             states.iter().map(|state| format!("{:?}", String::from_utf8_lossy(&state.key.0))).collect();
         step.out.push(Action::Alarm(format!(
-            "partition {partition}: this node and {from} have the same clock and differ in {}; {} values were written anew",
+            "partition {partition}: this node and {from} have the same clock but differ in keys {}; {} values were rewritten",
             names.join(", "),
             changes.len()
         )));

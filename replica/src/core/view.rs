@@ -9,7 +9,7 @@ use crate::message::claims::{Gone, Roster};
 use crate::partition::Picture;
 
 impl Core {
-    /// What this node owns others may have written to meanwhile, though it has not seen them go: it asks around first.
+    /// Marks owned partitions as stale after a process pause, during which other nodes may have taken writes.
     pub(super) fn was_stopped(&mut self) {
         let Some(view) = &self.view else { return };
         for slot in self.partitions.iter_mut().flatten() {
@@ -51,18 +51,18 @@ impl Core {
             }
             let serves = replicas.serving.contains(&me);
             if serves && were.is_some_and(|were| !were.contains(me)) {
-                // It was not told of writes meanwhile, and may have dropped what it had: whether it is to own the
-                // partition or only serves until others are filled, it is filled like one that joins.
+                // This node missed writes and may have dropped its copy. It bootstraps like a new node, whether it is a
+                // target or serves only until others have bootstrapped.
                 self.returning.insert(partition);
                 step.out.push(Action::Dropped(partition));
             } else if !serves {
                 self.returning.remove(&partition);
             } else if has_skipped && let Some(slot) = self.partitions[usize::from(partition.number())].as_mut() {
-                // Nor was it told of all while others owned it. Strict writes counted with it; for the rest it asks
-                // around first.
+                // It also missed writes while others owned the partition. Strict writes accounted for it; for the rest
+                // it catches up first.
                 slot.is_behind = true;
             }
-            // Those that are silent could be a majority by themselves, and take writes of which this node does not hear.
+            // The unreachable owners could form a majority, and take writes that this node misses.
             let silent = replicas.serving.iter().filter(|node| !view.alive.contains(node)).count();
             let hears_few = silent >= usize::from(replicas.majority()) || before.is_none();
             if serves

@@ -1,7 +1,7 @@
-//! Who the numbers in a partition's records are, where the records that say so are lost.
+//! Rebuilds a partition's actor table when its records are lost.
 //!
-//! All other records may be whole then, and nobody could read them. Where nobody else has the partition, it is no matter
-//! what its writers are called, as long as each has a name of its own that stands where the lost one stood in their order.
+//! The other records name actors by number, and are unreadable without the table even if they are intact. If no other
+//! node has the partition, any distinct actors will do, provided that they sort in the same order as the lost ones.
 
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
@@ -12,11 +12,11 @@ use crate::pack::{Names, key};
 use crate::record;
 use crate::store::Store;
 
-/// So many are made up behind the last that is known: whatever number a record names, nobody else is to get it.
+/// The number of actors invented after the last known one, so that no number in a record is given to a new actor.
 const MORE: u32 = 64;
 
-/// The records that introduce those anew whom a partition of a lone node has lost: runs of this node, before this one.
-/// Nothing if that does not make it readable.
+/// Returns replacement records for the lost entries of a lone node's actor table, as earlier incarnations of this node.
+/// The result is empty if they would not make the partition readable.
 ///
 /// # Errors
 /// [`StoreError`] if the store cannot be read.
@@ -38,7 +38,7 @@ pub fn introduce_anew(
     for first_of_all in std::iter::once(None).chain(lost.map(Some)) {
         let Some(actors) = with_runs_between(&known, count, me, first_of_all) else { continue };
         let names = Names::known(actors);
-        // What this run and those after it will write nobody has seen.
+        // The clock must not cover future writes of this or a later incarnation.
         if key::unpack_meta(&meta, &names).is_ok_and(|meta| !meta.clock.reaches(&me) && !meta.residual.reaches(&me)) {
             let all = names.actors().iter().zip(0..).filter(|(_, number)| !known.contains_key(number));
             return Ok(all.map(|(actor, number)| (record::name(partition, number), record::encode(actor))).collect());
@@ -47,8 +47,8 @@ pub fn introduce_anew(
     Ok(BTreeMap::new())
 }
 
-/// So many actors, those that are not known being runs between the others; nothing if there is no room. A clock that counts
-/// all before some run as seen has a number for the node before its first run: that may be one of those that are lost.
+/// Returns `count` actors, with unknown ones invented as incarnations between the known ones, or `None` if there is no
+/// room. A filled clock refers to the node's incarnation 0, which may be among the lost: `first_of_all` is its number.
 fn with_runs_between(
     known: &BTreeMap<u32, Actor>,
     count: u32,

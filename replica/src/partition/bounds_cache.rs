@@ -1,14 +1,14 @@
-//! Where the cells of lists and streams begin and end, as far as is known: whoever takes the first element of a queue
-//! again and again would otherwise pass by all that were taken before, which a store may keep as markers for long.
+//! Caches the first and last cell names of lists and streams. Without it, each pop from a queue would scan past the
+//! tombstones that the store keeps for earlier pops.
 
 use std::collections::BTreeMap;
 
 use crate::model::place::CellKind;
 
-/// For how many keys this is remembered.
+/// The most keys in the cache.
 const KEYS: usize = 256;
 
-/// No present cell of a kind is before the first name, none behind the last. A hint: what is not known is looked for.
+/// Bounds on the names of the present cells of each key and kind. Unknown bounds are found by a scan.
 #[derive(Debug, Default)]
 pub(super) struct Ends {
     keys: BTreeMap<Vec<u8>, BTreeMap<CellKind, Known>>,
@@ -36,17 +36,17 @@ impl Ends {
         self.keys.entry(key.to_vec()).or_default().entry(kind).or_default()
     }
 
-    /// Nothing is before this cell.
+    /// Records that no cell precedes this one.
     pub(super) fn is_first(&mut self, key: &[u8], kind: CellKind, name: &[u8]) {
         self.known(key, kind).first = Some(name.to_vec());
     }
 
-    /// Nothing is behind this cell.
+    /// Records that no cell follows this one.
     pub(super) fn is_last(&mut self, key: &[u8], kind: CellKind, name: &[u8]) {
         self.known(key, kind).last = Some(name.to_vec());
     }
 
-    /// There is a cell of this name.
+    /// Extends the known bounds to include a cell.
     pub(super) fn add(&mut self, key: &[u8], kind: CellKind, name: &[u8]) {
         if let Some(known) = self.keys.get_mut(key).and_then(|kinds| kinds.get_mut(&kind)) {
             for first in known.first.iter_mut().filter(|first| name < first.as_slice()) {
@@ -58,7 +58,7 @@ impl Ends {
         }
     }
 
-    /// Nothing is known any more.
+    /// Empties the cache.
     pub(super) fn clear(&mut self) {
         self.keys.clear();
     }

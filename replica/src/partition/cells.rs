@@ -1,5 +1,4 @@
-//! Keys and cells while they are changed: opened from their records, changed, and put back into them, with everything
-//! that is kept beside: counts, digests, orders.
+//! Loads keys and cells for modification and stores them again, keeping counts, digests and rank indexes up to date.
 
 use std::ops::ControlFlow;
 
@@ -22,9 +21,9 @@ pub(crate) struct OpenKey {
     pub(super) was_present: bool,
     /// Its digest when it was opened.
     pub(super) digest: u64,
-    /// How many bytes more it takes now than then, with its cells.
+    /// The growth in bytes since it was opened, including its cells.
     pub(super) grown: i64,
-    /// Its record could not be read: what the value was is not known here.
+    /// Whether its record was unreadable, so that its value is unknown.
     pub(super) is_lost: bool,
 }
 
@@ -35,18 +34,18 @@ pub(crate) struct OpenCell {
     pub(super) stored: bool,
     pub(super) was_present: bool,
     pub(super) digest: u64,
-    /// What its record took when it was loaded.
+    /// The size of its record when it was loaded.
     pub(super) bytes: i64,
     /// When the key was due to be swept, if it is the TTL cell.
     pub(super) deadline_ms: Option<u64>,
-    /// Where it stood, if the order of the key is kept.
+    /// Its previous position, if the key has a rank index.
     pub(super) stood: Stand,
-    /// Its record could not be read: what it held is not known here.
+    /// Whether its record was unreadable, so that its contents are unknown.
     pub(super) is_lost: bool,
 }
 
 impl OpenCell {
-    /// One that is not there.
+    /// Creates a cell that is not stored.
     pub(super) fn absent(id: CellId) -> Self {
         let state = CellState::default();
         let (digest, bytes, deadline_ms, stood) = (0, 0, None, Stand::Unknown);
@@ -54,7 +53,7 @@ impl OpenCell {
     }
 }
 
-/// What a record takes.
+/// Returns the size of a record with its path.
 pub(super) fn size_of(path: &[u8], record: &[u8]) -> i64 {
     i64::try_from(path.len() + record.len()).unwrap_or(i64::MAX)
 }
@@ -64,7 +63,7 @@ impl Partition {
         self.opened(txn, key)?
     }
 
-    /// What is stored of a key; an error of its own if that does not decode.
+    /// Opens a key. The inner error means that its record does not decode.
     pub(super) fn opened(&self, txn: &Txn<'_>, key: &[u8]) -> Result<Result<OpenKey, StoreError>, StoreError> {
         let path = record::key_record(self.id, key);
         let stored = txn.get(&path)?;
@@ -101,7 +100,7 @@ impl Partition {
         self.dirty = true;
     }
 
-    /// A cell that has a record of its own, if it is there, and what that takes.
+    /// Loads a cell that has its own record, with the size of that record.
     pub(super) fn stored_cell(
         &self,
         txn: &Txn<'_>,
@@ -191,7 +190,7 @@ impl Partition {
             return Ok(());
         }
         if open.record.cells == 1 && open.record.has_deadline {
-            // Most keys that end have nothing else, and looking for it would be most of the work of ending them.
+            // Most expiring keys have no other cell, and the scan would be most of the cost of removing them.
             let _ = visit(CellId::deadline());
             return Ok(());
         }

@@ -1,8 +1,7 @@
-//! Records that cannot be read, where others may have what they held: they count as lost, never as removed.
+//! Handles unreadable records that other replicas may have. They count as lost, never as removed.
 //!
-//! What was in such a cell is taken as it is from a replica that has all this one has. From one that has less, only
-//! what is new can be taken: whether the rest was removed here, nobody can tell any more. Verification finds what is
-//! missing then.
+//! A lost cell is copied as it is from a replica whose clock covers this one's. From any other replica only new dots
+//! are taken, because the rest may have been removed here. Verification then finds what is still missing.
 
 use std::ops::ControlFlow;
 
@@ -17,13 +16,13 @@ use crate::partition::{OpenCell, OpenKey, Partition};
 use crate::record::{self, KeyRecord};
 use crate::store::Txn;
 
-/// What the records of a key's cells say, read one by one.
+/// Totals computed by reading every cell of a key.
 pub(super) struct Recount {
-    /// What the record of the key should say of them.
+    /// The key record that matches the cells.
     pub(super) record: KeyRecord,
-    /// How many bytes they take.
+    /// The total size of the cell records.
     pub(super) bytes: u64,
-    /// The paths of those that cannot be read, and what is wrong with them.
+    /// The paths of unreadable cells, with their errors.
     pub(super) broken: Vec<(Vec<u8>, StoreError)>,
 }
 
@@ -33,7 +32,7 @@ impl Partition {
         match self.opened(txn, key)? {
             Err(_) if !self.is_alone() => {
                 let (key, record) = (key.to_vec(), self.recount(txn, key)?.record);
-                // The count of keys may be one too high then, and never too low: where it is 0 nobody looks for any.
+                // The key count may end up one too high, but never too low: at 0, scans are skipped.
                 Ok(OpenKey { key, record, stored: true, was_present: false, digest: 0, grown: 0, is_lost: true })
             }
             opened => opened,
@@ -57,13 +56,13 @@ impl Partition {
         }
     }
 
-    /// Can a cell that is lost here be taken as it is from a replica with this clock?
+    /// Returns whether a lost cell can be copied as it is from a replica with this clock.
     pub(super) fn is_restored_by(&self, cell: &OpenCell, clock: &Context) -> bool {
         cell.is_lost && clock.covers(&self.meta.clock)
     }
 
-    /// Another replica has the same sums under the same clock: so there was nothing in the records that cannot be read here
-    /// but what has been removed since, or need not be kept, and nobody would write them anew.
+    /// Deletes unreadable records once another replica has the same checksums under the same clock. They then held
+    /// nothing that is still needed, and no repair would overwrite them.
     pub(crate) fn drop_unreadable(&mut self, txn: &mut Txn<'_>) -> Result<(), StoreError> {
         for path in std::mem::take(&mut self.unreadable) {
             let key = record::key_in(&path)?.to_vec();

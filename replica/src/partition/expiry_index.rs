@@ -1,4 +1,4 @@
-//! The index of keys by the time at which something of them is due to be removed, and the count of keys without the expired.
+//! The expiry index, which orders keys by their next sweep time, and the key count that excludes expired keys.
 
 use std::collections::HashSet;
 use std::ops::ControlFlow;
@@ -57,7 +57,7 @@ impl Partition {
         }
     }
 
-    /// Is a key perhaps due by then?
+    /// Returns whether a key may be due by this time.
     pub(crate) fn may_end(&self, now_ms: u64) -> bool {
         self.next_ending_ms.is_some_and(|at_ms| at_ms <= now_ms)
     }
@@ -100,7 +100,7 @@ impl Partition {
         Ok(keys)
     }
 
-    /// How many keys there are that have not expired.
+    /// Returns the number of unexpired keys.
     pub(crate) fn count(&self, txn: &Txn<'_>, now_ms: u64) -> Result<u64, StoreError> {
         let mut census = self.census.take();
         if !self.may_end(now_ms) {

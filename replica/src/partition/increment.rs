@@ -11,7 +11,7 @@ use crate::partition::write::{Put, Writing};
 use crate::partition::{OpenCell, OpenKey, Partition};
 use crate::store::Txn;
 
-/// When an actor has so many addends in a cell, the next one takes them in.
+/// Once an actor has this many addends in a cell, its next one absorbs them.
 const ADDENDS: usize = 16;
 
 /// An increment.

@@ -1,4 +1,4 @@
-//! Looking: what reads need of a key, pages of keys, and where a replica stands.
+//! Read-only access to a partition: reads of keys, pages of keys, and explain reports.
 
 use std::collections::BTreeMap;
 use std::ops::{ControlFlow, Range};
@@ -18,11 +18,11 @@ use crate::partition::{OpenKey, Partition, Start};
 use crate::record::{self, CellState, DotTable, KeyHash, KeyRecord};
 use crate::store::Txn;
 
-/// How many cells an explanation lists.
+/// The most cells that an explain report lists.
 const EXPLAINED_CELLS: usize = 64;
 
-/// Places further than this from both ends are looked up in an order that is kept. It is made for those that are
-/// further than this part of all.
+/// A rank further than `FAR_CELLS` from both ends uses the rank index, if there is one. An index is built if the
+/// distance also exceeds `1 / FAR_PART` of the cells.
 const FAR_CELLS: u64 = 512;
 const FAR_PART: u64 = 16;
 
@@ -35,7 +35,7 @@ type ListedAs<'f> = dyn Fn(&[u8], &KeyRecord) -> Result<Option<CellKind>, StoreE
 /// Keys with their types, and the hash to go on from.
 pub(super) type Page = (Vec<(ByteString, CellKind)>, Option<KeyHash>);
 
-/// What one replica has of a key, or several have together: cells, and what was seen of them.
+/// The cells of a key with their causal context, from one replica or merged from several.
 #[derive(Clone, Debug)]
 pub(crate) struct KeyView {
     pub(crate) state: KeyState,
@@ -55,7 +55,7 @@ impl KeyView {
             let mut own = find(&self.state.cells, &id).unwrap_or_default();
             let theirs = find(&other.cells, &id).unwrap_or_else(|| nothing.clone());
             let ours = [&self.clock, &self.state.residual, &own.residual.clone()];
-            // One dot with two payloads: what is here stays; replication reports it.
+            // If one dot has two payloads, the local one stays. Replication reports the conflict.
             let _ = own.live.join(&ours[..], &theirs.live, &[clock, &other.residual, &theirs.residual][..]);
             own.residual.union(&theirs.residual);
             (id, own)
@@ -69,7 +69,7 @@ impl KeyView {
         self.state.cells.iter().fold(0, |digest, (id, cell)| digest ^ place::of_cell(id, &cell.live))
     }
 
-    /// The cells of which there is anything.
+    /// Returns the cells that are not empty.
     pub(crate) fn into_cells(self) -> Vec<(CellId, CellState)> {
         self.state.cells.into_iter().filter(|(_, state)| !state.is_nothing()).collect()
     }
@@ -102,7 +102,7 @@ fn found_in(mut cells: Vec<(CellId, CellState)>, now_ms: u64) -> Found {
     found(counts, value, deadline_ms, cells)
 }
 
-/// These, and the deadline: of a key that has ended nothing is shown.
+/// Adds the TTL cell to `ids`, so that expired entries can be hidden.
 fn with_deadline(mut ids: Vec<CellId>, open: &OpenKey) -> Vec<CellId> {
     if open.record.has_deadline && !ids.iter().any(|id| id.kind == CellKind::Deadline) {
         ids.push(CellId::deadline());
@@ -136,7 +136,7 @@ impl Partition {
         Ok(self.weigh(txn, key, read)?.0)
     }
 
-    /// The same, with how many bytes the values have that were looked at.
+    /// Returns the digest of a read, and the size of the values loaded to compute it.
     pub(crate) fn weigh(&self, txn: &Txn<'_>, key: &[u8], read: &Read) -> Result<(u64, usize), StoreError> {
         let open = self.open(txn, key)?;
         match read {
@@ -156,8 +156,8 @@ impl Partition {
         }
     }
 
-    /// What this replica alone answers to a read, and the digest of that. One cell or a few are cheap to keep for a
-    /// merge, and come as a view instead, which the answer takes them from.
+    /// Returns the local result of a read and its digest. Named cells are cheap to keep for a merge, so they are
+    /// returned as a view instead of in the result.
     pub(crate) fn look(
         &self,
         txn: &Txn<'_>,
@@ -180,7 +180,7 @@ impl Partition {
         Ok((self.read(txn, key, read, now_ms)?, self.read_digest(txn, key, read)?, None))
     }
 
-    /// What this replica alone answers to a read.
+    /// Answers a read from this replica alone.
     pub(crate) fn read(&self, txn: &Txn<'_>, key: &[u8], read: &Read, now_ms: u64) -> Result<Found, Failure> {
         let meter = Meter::new(self.request_bytes);
         let found = self.read_metered(txn, key, read, &meter, now_ms);
@@ -203,7 +203,7 @@ impl Partition {
         if expired == Expired::All {
             return Ok(Found::default());
         }
-        // Counts and places are those of all stored cells, so what is left of a part is found in all of them.
+        // Counts and ranks cover all stored cells, so a partly expired key is loaded whole.
         let unlimited = Meter::new(usize::MAX);
         let (loaded, loading) = if expired == Expired::Part { (&Read::All, &unlimited) } else { (read, meter) };
         let mut ids = Selection { ids: Vec::new(), meter: loading };
@@ -245,7 +245,7 @@ impl Partition {
                 let count = open.record.counts.of(*kind);
                 self.select_at(txn, key, *kind, count, places(count, *from, *to), ids)
             }
-            // Not to pass by what was removed, to find that there is no more.
+            // Avoid scanning past tombstones only to find nothing.
             Read::After { kind, .. } | Read::Before { kind, .. } | Read::Within { kind, .. }
                 if open.record.counts.of(*kind) == 0 =>
             {
@@ -287,7 +287,7 @@ impl Partition {
         let to_end = count.saturating_sub(places.end);
         let distance = places.start.min(to_end);
         let is_far = distance > FAR_CELLS && (distance > count / FAR_PART || self.orders.borrow().has(key, kind));
-        // Sorted sets stand in another order than their names.
+        // Sorted sets are ordered by score, not by name.
         if wanted > 0 && is_far && kind != CellKind::Score {
             return self.with_order(txn, key, kind, |order| {
                 ids.extend(order.at(places).map(|(name, _)| CellId { kind, name: name.to_vec() }));
@@ -351,7 +351,7 @@ impl Partition {
         Ok(Some(KeyView { state, clock: self.meta.clock.clone() }))
     }
 
-    /// A page of present keys from a hash on; keys whose hashes begin alike ([`KeyHash::page`]) stand on one page.
+    /// Returns a page of present keys from a hash on. Keys with the same [`KeyHash::page`] are on one page.
     pub(crate) fn page(
         &self,
         txn: &Txn<'_>,
@@ -360,8 +360,8 @@ impl Partition {
         conflicts_only: bool,
         now_ms: u64,
     ) -> Result<Page, StoreError> {
-        // To see that there is none, a store may have to read what stands behind them: values of megabytes, for each of a
-        // thousand partitions.
+        // To find no key, a store may have to read the next record, which can be megabytes, for each of a thousand
+        // partitions.
         if self.meta.live_keys == 0 {
             return Ok(Page::default());
         }
@@ -493,7 +493,7 @@ impl Partition {
     }
 }
 
-/// Everything one replica of a partition has.
+/// The complete state of one replica of a partition.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Contents {
     /// Its clock.

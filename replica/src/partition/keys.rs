@@ -1,4 +1,4 @@
-//! The keys of a partition as a procedure sees and changes them.
+//! The interface through which a procedure reads and writes the keys of a partition.
 
 use std::ops::{Bound, ControlFlow, Range};
 
@@ -24,7 +24,7 @@ use crate::partition::write::{Moment, Put, Writing};
 use crate::record::{self, CellState, KeyHash, value_bytes};
 use crate::store::Txn;
 
-/// The keys of one partition, within one [call](crate::Procedures::call): what it writes it sees.
+/// The keys of one partition during one [call](crate::Procedures::call). Reads see the call's own writes.
 ///
 /// What a call reads and writes is charged against [`Settings::request_bytes`](crate::Settings::request_bytes). Over
 /// that limit its reads and writes fail, and the call ends with [`Failure::TooMuch`] whatever the procedure returns.
@@ -38,29 +38,29 @@ pub struct Keys<'a, 's> {
     delta_bytes: usize,
 }
 
-/// What may be done with keys.
+/// The access that a call has.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Access {
     Writing,
     Looking,
 }
 
-/// Where a walk over the cells of a key begins.
+/// The start and direction of a walk over the cells of a key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Start<'n> {
-    /// With the first.
+    /// Forwards from the first cell.
     First,
-    /// With the last, going back.
+    /// Backwards from the last cell.
     Last,
-    /// With this name, if there is one, or behind it.
+    /// Forwards from this name, inclusive.
     From(&'n [u8]),
-    /// Behind this name.
+    /// Forwards from this name, exclusive.
     After(&'n [u8]),
-    /// Before this name, going back.
+    /// Backwards from this name, exclusive.
     Before(&'n [u8]),
 }
 
-/// Called with the name of a cell and what it holds.
+/// A visitor that receives the name and state of each cell.
 pub type VisitCell<'v> = dyn FnMut(&[u8], &CellState) -> ControlFlow<()> + 'v;
 
 impl<'a, 's> Keys<'a, 's> {
@@ -79,7 +79,7 @@ impl<'a, 's> Keys<'a, 's> {
         self.meter.verdict(outcome)
     }
 
-    /// How many bytes the call has been charged for what it has read.
+    /// Returns the bytes charged to the call for its reads.
     #[must_use]
     pub fn charged_bytes(&self) -> usize {
         self.meter.charged()
@@ -94,7 +94,7 @@ impl<'a, 's> Keys<'a, 's> {
         self.meter.set_charged(bytes)
     }
 
-    /// The same, to look at only.
+    /// Makes the handle read-only.
     pub(super) fn into_looking(self) -> Self {
         Self { access: Access::Looking, ..self }
     }
@@ -105,43 +105,43 @@ impl<'a, 's> Keys<'a, 's> {
         self.partition.id
     }
 
-    /// Is nothing to be changed, as in [`Procedures::look`](crate::Procedures::look)?
+    /// Returns whether the call is read-only, as in [`Procedures::look`](crate::Procedures::look).
     #[must_use]
     pub fn may_only_look(&self) -> bool {
         self.access == Access::Looking
     }
 
-    /// Milliseconds since 1970, as the coordinator's machine believes; the same within one call.
+    /// Returns the coordinator's wall-clock time in milliseconds since 1970. It is constant during a call.
     #[must_use]
     pub fn now_ms(&self) -> u64 {
         self.writing.now_ms()
     }
 
-    /// The time of what the call writes, by the hybrid clock.
+    /// Returns the hybrid clock timestamp of the call's writes.
     #[must_use]
     pub fn now(&self) -> Hlc {
         self.writing.moment.at
     }
 
-    /// The events of the partition that this replica has.
+    /// Returns this replica's clock for the partition.
     #[must_use]
     pub fn clock(&self) -> &Context {
         self.partition.clock()
     }
 
-    /// Is this the only node, so that no write can be concurrent?
+    /// Returns whether this is the only node, so that no write can be concurrent.
     #[must_use]
     pub fn is_alone(&self) -> bool {
         self.partition.is_alone()
     }
 
-    /// The dot of the next event: unique in the partition, until something is written.
+    /// Returns the dot of the next event. It is unique in the partition, and changes with each write.
     #[must_use]
     pub fn next_dot(&self) -> Dot {
         self.partition.mint()
     }
 
-    /// What this replica has of a key.
+    /// Reads a key from this replica.
     ///
     /// # Errors
     /// [`StoreError`] if a record cannot be read.
@@ -149,8 +149,8 @@ impl<'a, 's> Keys<'a, 's> {
         self.partition.read_metered(self.txn, key, read, &self.meter, self.now_ms())
     }
 
-    /// A page of keys with their types, from a hash on, and the hash to go on from; of those that live as
-    /// [`now_ms`](Self::now_ms) says.
+    /// Returns a page of keys with their types, from a hash on, and the hash at which the next page starts. Omits keys
+    /// that have expired by [`now_ms`](Self::now_ms).
     ///
     /// # Errors
     /// As [`Keys::read`].
@@ -166,13 +166,13 @@ impl<'a, 's> Keys<'a, 's> {
         self.partition.page_with_notes(self.txn, from, count_keys, self.now_ms())
     }
 
-    /// How many keys there are in the partition, without the expired ones.
+    /// Returns the number of unexpired keys in the partition.
     #[must_use]
     pub fn count(&self) -> u64 {
         self.partition.count(self.txn, self.now_ms()).unwrap_or_else(|_| self.partition.live_keys())
     }
 
-    /// Tells apart what a key is at different times: the digest of its live dots, 0 for one that is not there.
+    /// Returns the digest of a key's live dots, or 0 if it is absent. Compare digests to detect a change.
     ///
     /// # Errors
     /// As [`Keys::read`].
@@ -244,8 +244,8 @@ impl<'a, 's> Keys<'a, 's> {
         })
     }
 
-    /// Adds a finite number that is no [`Decimal`](crdt::Decimal), given as text, to the number in a cell. Every node needs
-    /// [`Capabilities::LABELS`](crate::Capabilities::LABELS) to read the sum.
+    /// Adds a finite number that does not fit a [`Decimal`](crdt::Decimal), given as text, to the number in a cell.
+    /// Every node needs [`Capabilities::LABELS`](crate::Capabilities::LABELS) to read the sum.
     ///
     /// # Errors
     /// As [`Keys::write`].
@@ -292,8 +292,8 @@ impl<'a, 's> Keys<'a, 's> {
         Ok(self.meter.check(self.delta_bytes.max(self.txn.put_bytes()))?)
     }
 
-    /// Puts a cell of which there can be none yet, as its name was made of [`next_dot`](Self::next_dot), as
-    /// [`Position`](crate::Position)s are: it is not looked for.
+    /// Writes a new cell without looking for an existing one. Its name must derive from [`next_dot`](Self::next_dot),
+    /// as a [`Position`](crate::Position) does, so that none can exist.
     ///
     /// # Errors
     /// As [`Keys::write`].
@@ -303,9 +303,9 @@ impl<'a, 's> Keys<'a, 's> {
         self.end_write(own)
     }
 
-    /// A name that no present cell of the kind comes before ([`Start::First`]) or behind ([`Start::Last`]): a new one
-    /// goes on from there. Once known it costs nothing to find, and may be that of a cell which has gone meanwhile.
-    /// Nothing if there is no cell.
+    /// Returns a lower ([`Start::First`]) or upper ([`Start::Last`]) bound on the names of the present cells of a kind.
+    /// The bound is cached, and may name a cell that has since been removed. Returns `None` if there is neither a bound
+    /// nor a cell.
     ///
     /// # Errors
     /// As [`Keys::read`].
@@ -326,25 +326,24 @@ impl<'a, 's> Keys<'a, 's> {
         Ok(found)
     }
 
-    /// Are notes taken? See [`Procedures::is_watched`](crate::Procedures::is_watched).
+    /// Returns whether writes are being noted. See [`Procedures::is_watched`](crate::Procedures::is_watched).
     #[must_use]
     pub fn takes_notes(&self) -> bool {
         self.writing.notes.are_wanted()
     }
 
-    /// Has something noted of a key, for [`Keys::take_notes`].
+    /// Adds the application's own note on a key, for [`Keys::take_notes`].
     pub fn note(&mut self, key: &[u8], what: &'static str) {
         self.writing.notes.add(key, Noted::Own(what));
     }
 
-    /// What was noted so far, in its order; nothing unless [`Procedures::is_watched`](crate::Procedures::is_watched)
-    /// said that it is wanted.
+    /// Takes the notes recorded so far, in order. There are none unless
+    /// [`Procedures::is_watched`](crate::Procedures::is_watched) returned true.
     pub fn take_notes(&mut self) -> Vec<WriteNote> {
         self.writing.notes.take()
     }
 
-    /// Visits the present cells of one kind in the order of their names, or backwards. O(log cells) and what is
-    /// visited.
+    /// Visits the present cells of one kind in name order, or in reverse. O(log cells + cells visited).
     ///
     /// # Errors
     /// As [`Keys::read`].
@@ -404,10 +403,11 @@ impl<'a, 's> Keys<'a, 's> {
         self.meter.charge(CELL_BYTES + name.len()).map(|()| (name.to_vec(), score))
     }
 
-    /// The present cells of one kind at these places of their order, with their scores: [`CellKind::Score`] is ordered
-    /// by scores, and by names where these are equal (a score that is no number has no place); all other kinds are by
-    /// their names, and have 0. O(log cells + those) if the key was asked for something like that within the last
-    /// minute, O(cells log cells) if not.
+    /// Returns the names and scores of the present cells of one kind in a range of ranks.
+    ///
+    /// [`CellKind::Score`] is ordered by score and then by name; a score that is not a number has no rank. Other kinds
+    /// are ordered by name and have score 0. O(log cells + results) if the key's rank index was used within the last
+    /// minute, otherwise O(cells log cells).
     ///
     /// # Errors
     /// As [`Keys::read`].
@@ -415,7 +415,7 @@ impl<'a, 's> Keys<'a, 's> {
         self.with_order(key, kind, |order| order.at(places).map(|it| self.keep(it)).collect())?
     }
 
-    /// How many places there are in that order. Costs as [`Keys::at_places`] does.
+    /// Returns the number of ranked cells of a kind. Costs as [`Keys::at_places`] does.
     ///
     /// # Errors
     /// As [`Keys::read`].
@@ -423,8 +423,8 @@ impl<'a, 's> Keys<'a, 's> {
         self.with_order(key, kind, Order::len)
     }
 
-    /// The cells at each of these places of that order, as [`Keys::at_places`] gives them, as long as their names fit
-    /// `limit_bytes`. O(places log cells + cells / 256).
+    /// Returns the cells at each of these ranks, as [`Keys::at_places`] does, while their names fit in `limit_bytes`.
+    /// O(places log cells + cells / 256).
     ///
     /// # Errors
     /// As [`Keys::read`].
@@ -445,7 +445,7 @@ impl<'a, 's> Keys<'a, 's> {
         })?
     }
 
-    /// The place of a cell in that order, if it has one. Costs as [`Keys::at_places`] does.
+    /// Returns the rank of a cell, if it has one. Costs as [`Keys::at_places`] does.
     ///
     /// # Errors
     /// As [`Keys::read`].
@@ -456,7 +456,8 @@ impl<'a, 's> Keys<'a, 's> {
         self.with_order(key, cell.kind, |order| order.place(score, &cell.name))
     }
 
-    /// The places of those with a name in this range, if all have one score. Costs as [`Keys::at_places`] does.
+    /// Returns the ranks of the cells with names in this range, or `None` unless all cells have the same score. Costs
+    /// as [`Keys::at_places`] does.
     ///
     /// # Errors
     /// As [`Keys::read`].
@@ -469,7 +470,7 @@ impl<'a, 's> Keys<'a, 's> {
         self.with_order(key, kind, |order| order.named(least, greatest))
     }
 
-    /// The places of those with a score in this range. Costs as [`Keys::at_places`] does.
+    /// Returns the ranks of the cells with scores in this range. Costs as [`Keys::at_places`] does.
     ///
     /// # Errors
     /// As [`Keys::read`].
@@ -484,7 +485,7 @@ impl<'a, 's> Keys<'a, 's> {
 }
 
 impl Partition {
-    /// What the application says.
+    /// Runs a read-only procedure and returns its reply.
     pub(crate) fn say(
         &mut self,
         txn: &mut Txn<'_>,
@@ -498,7 +499,7 @@ impl Partition {
         keys.verdict(said).map(ByteString)
     }
 
-    /// The order of the cells of a kind, kept from before or made of what is there.
+    /// Passes the rank index of the cells of a kind to `then`, building it if none is cached.
     pub(super) fn with_order<R>(
         &self,
         txn: &Txn<'_>,
@@ -551,7 +552,7 @@ impl Partition {
             Start::From(name) => txn.scan(&prefix, &path(name), &mut each)?,
             Start::After(name) => txn.scan(&prefix, &[&path(name)[..], &[0]].concat(), &mut each)?,
             Start::Last => {
-                // Below the next name there is.
+                // The exclusive bound is the smallest name after the last one.
                 let known = self.ends.borrow().last(key, kind).map(|last| [&path(last)[..], &[0]].concat());
                 txn.scan_back(&prefix, known.as_deref(), &mut each)?;
             }

@@ -1,8 +1,8 @@
-//! The log: what each event touched, until every replica has the event.
+//! The log: maps each event to the place it touched, until every replica has the event.
 //!
-//! While an owner is away nothing becomes stable, and the log grows. Once it is too large, what only those lack who are
-//! furthest behind is forgotten: when they are back, their clocks do not cover what is not logged any more, and the
-//! partition is streamed to them (`sync.rs`). Nothing else relies on the log: cells say themselves what they have seen.
+//! While an owner is away nothing becomes stable, and the log grows. Over the size limit, it drops the entries that
+//! only the replicas furthest behind still need. Those replicas are streamed the partition when they return
+//! (`sync.rs`). Nothing else depends on the log, since cells have their own causal context.
 
 use std::collections::VecDeque;
 use std::ops::ControlFlow;
@@ -15,30 +15,30 @@ use crate::partition::Partition;
 use crate::record::{self, DotTable};
 use crate::store::Txn;
 
-/// Beyond this many records per step, the rest is left to the next.
+/// The most records that one step deletes.
 pub(super) const PRUNED_AT_ONCE: usize = 4_096;
-/// What every replica has goes when it is so much, or all: to look for a few events costs as much as to look for many.
+/// Stable entries are deleted once there are this many, or all are stable. A scan costs the same for few as for many.
 const PRUNED_FROM_EVENTS: u64 = 32;
-/// So many records of a log that was there at the start are counted per round.
+/// The number of records from before the start that are measured per round.
 const COUNTED_AT_ONCE: usize = 4_096;
-/// Of so many events that were logged last it is known without a look at the store that they are there.
+/// The number of recent entries tracked in memory, so that they can be deleted without a scan.
 const LATEST_EVENTS: usize = 256;
 
 #[derive(Debug, Default)]
 pub(super) struct Log {
-    /// How large it is, as far as it has been counted.
+    /// The size of the records measured so far.
     bytes: u64,
-    /// Up to where what was there at the start has been counted.
+    /// Progress in measuring the records from before the start.
     counted: Counted,
-    /// What is not logged any more although not every replica had it when it was forgotten.
+    /// Events dropped from the log before every replica had them.
     forgotten: Context,
-    /// What every replica has, and may still be logged.
+    /// Stable events that may still be logged.
     stale: Context,
-    /// What was logged last and is there still, with the bytes of its place.
+    /// The most recent entries, each with the encoded size of its place.
     latest: VecDeque<(Dot, usize)>,
 }
 
-/// How much of the log that was there at the start has been counted.
+/// Progress in measuring the log that existed at the start.
 #[derive(Debug, Default)]
 enum Counted {
     /// Nothing.
@@ -51,7 +51,7 @@ enum Counted {
 }
 
 impl Log {
-    /// Is this record counted, or does the count come to it yet?
+    /// Returns whether the measurement has passed this record.
     fn has_counted(&self, path: &[u8]) -> bool {
         match &self.counted {
             Counted::Nothing => false,
@@ -60,17 +60,17 @@ impl Log {
         }
     }
 
-    /// What a record counts for.
+    /// Returns a record's contribution to the measured size.
     fn counted_bytes(&self, path: &[u8], place_bytes: usize) -> u64 {
         if self.has_counted(path) { (path.len() + place_bytes) as u64 } else { 0 }
     }
 
-    /// Is anything logged, perhaps, that every replica has?
+    /// Returns whether stable events may still be logged.
     pub(super) fn has_stale(&self) -> bool {
         !self.stale.is_empty()
     }
 
-    /// Every replica has this as well, and so all of that.
+    /// Records that the events in `fresh` have become stable. `stable` is the whole stable set.
     pub(super) fn is_stable(&mut self, fresh: &Context, stable: &Context) {
         self.stale.union(fresh);
         if stable.covers(&self.forgotten) {
@@ -91,7 +91,7 @@ impl Partition {
         txn.put(path, place);
     }
 
-    /// How large the log is, as far as it has been counted.
+    /// Returns the size of the log, as far as it has been measured.
     pub(crate) fn log_bytes(&self) -> u64 {
         self.log.bytes
     }
@@ -100,7 +100,7 @@ impl Partition {
         !matches!(self.log.counted, Counted::All)
     }
 
-    /// Counts some of what was there at the start: a log may be large by then, and clients wait.
+    /// Measures a part of the log that existed at the start. Measuring a large log at once would stall clients.
     pub(crate) fn count_log(&mut self, txn: &Txn<'_>) -> Result<(), StoreError> {
         let table = DotTable::Log.all(self.id);
         let start = match &self.log.counted {
@@ -123,7 +123,7 @@ impl Partition {
         Ok(())
     }
 
-    /// Forgets what every replica has, if that is worth while.
+    /// Deletes stable entries, if there are enough of them.
     pub(super) fn prune_stale(&mut self, txn: &mut Txn<'_>) -> Result<(), StoreError> {
         let is_much = self.log.stale.len() >= PRUNED_FROM_EVENTS || self.stability.stable().covers(&self.meta.clock);
         if is_much { self.prune_all_stale(txn) } else { Ok(()) }
@@ -137,8 +137,7 @@ impl Partition {
         Ok(())
     }
 
-    /// Forgets what all have but those that are furthest behind, and those that have to be streamed the partition
-    /// anyway.
+    /// Deletes the entries needed only by the replicas furthest behind, or by those that must be streamed anyway.
     pub(crate) fn forget_log(&mut self, txn: &mut Txn<'_>) -> Result<(), StoreError> {
         self.prune_all_stale(txn)?;
         let served = |node: &NodeId| {
@@ -160,17 +159,17 @@ impl Partition {
         Ok(())
     }
 
-    /// Removes these events, or the first of them; says which.
+    /// Deletes the entries of these events, up to a limit, and returns the events deleted.
     fn prune_log(&mut self, txn: &mut Txn<'_>, events: &Context) -> Result<Context, StoreError> {
         let latest: Context = self.log.latest.iter().map(|(dot, _)| *dot).filter(|dot| events.contains(dot)).collect();
-        // First what may fail.
+        // The fallible part goes first.
         let mut pruned = self.prune_earlier(txn, &events.minus(&latest))?;
         self.prune_latest(txn, &latest);
         pruned.union(&latest);
         Ok(pruned)
     }
 
-    /// While all owners answer these are all, and nothing is read.
+    /// Deletes recent entries without reading the store. While all owners are reachable there are no others.
     fn prune_latest(&mut self, txn: &mut Txn<'_>, events: &Context) {
         for (dot, place_bytes) in std::mem::take(&mut self.log.latest) {
             if events.contains(&dot) {

@@ -1,17 +1,17 @@
-//! Dots that no clock counts: what is remembered of removals that came before the write, and of writes that were lost
+//! Residuals: removed dots that are not in the clock, because the removal arrived first or the write was lost
 //! everywhere.
 //!
-//! A client may have read a value whose write was lost with its author's disk afterwards; what replaces it has seen its
-//! dot, and the cell has to remember that, or the value might come back from a replica that has it still. It may forget
-//! once nothing of the author's run can arrive any more:
+//! A client may read a value whose write is later lost with its author's disk. The write that replaces it has seen its
+//! dot. The cell must remember that dot, or a replica that still has the value could bring it back. It may forget the
+//! dot once both of these hold:
 //!
-//! - the author has started again, and every node has said that it takes nothing directly from the earlier run, and what it has of
-//!   it, all of which every replica has by now: the run is *closed* (`stability.rs`);
-//! - everything that was known here by then is in every replica's durable clock, also what has replaced the dot: so nobody shows it.
+//! - The author's incarnation is *closed* (`stability.rs`): it has restarted, and every node has fenced it and
+//!   reported its events, all of which are stable.
+//! - Everything known here at that time, including the replacing write, is in every replica's durable clock, so no
+//!   replica shows the value.
 //!
-//! (Design, 2.3: dots lost everywhere. A payload that only some replicas show - one that was read and joined elsewhere,
-//! and whose event was lost then - is found by their sums, and joined; it is not forgotten by this, and what removes it
-//! is remembered like any other.)
+//! A value that spread only by read repair, and whose event was then lost, is found by verification and merged. This
+//! module does not discard it, and its removal leaves a residual like any other.
 
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;
@@ -25,20 +25,20 @@ use crate::record;
 use crate::residual::Residual;
 use crate::store::Txn;
 
-/// Beyond this many places per step, the rest is left to the next.
+/// The most places that one step examines.
 const STRIPPED_AT_ONCE: usize = 4_096;
 
 #[derive(Debug, Default)]
 pub(super) struct Lost {
-    /// Earlier runs of which places remember something that the clock does not count.
+    /// Earlier incarnations that have dots in residuals.
     authors: BTreeSet<Actor>,
-    /// Those of them that were closed at some time, and what was known here by then.
+    /// The closed ones among them, and the local clock when they were found closed.
     closed: Option<(BTreeSet<Actor>, Context)>,
-    /// While places are looked through: what need not be remembered any more.
+    /// During a pass over the residuals: the dots that can be forgotten.
     void: Context,
-    /// The last place that was looked through, if there are more.
+    /// The last place examined, if more remain.
     looked_at: Option<Vec<u8>>,
-    /// Are places stored again that remember nothing new?
+    /// Whether places are being stored again without new residuals.
     pub(super) is_going_over: bool,
 }
 
@@ -47,7 +47,7 @@ impl Lost {
         for author in authors {
             self.authors.insert(author);
             if !self.is_going_over {
-                // Not everybody knows yet what has seen this.
+                // Not every replica has the write that saw this dot yet.
                 self.closed = None;
             }
         }
@@ -65,23 +65,24 @@ impl Lost {
     }
 }
 
-/// The runs that have minted this; of a stretch over several runs the last, with which those before are over.
+/// Returns the incarnations that minted these dots. An interval that spans several yields the last, since closing it
+/// closes the earlier ones.
 fn authors(residual: &Context) -> impl Iterator<Item = Actor> + '_ {
     residual.stretches().map(|(_, last)| last.actor)
 }
 
 impl Partition {
-    /// What a place has to remember of this.
+    /// Returns the part of a residual that must still be stored.
     pub(super) fn to_remember(&self, residual: &Residual) -> Residual {
         let residual = residual.beyond(&self.meta.clock);
         if self.lost.void.is_empty() { residual } else { residual.beyond(&self.lost.void) }
     }
 
-    /// Sees what need not be remembered any more, now that the places that remember something are looked through.
+    /// Determines which lost dots can be forgotten, at the start of a pass over the residuals.
     fn void_what_is_lost(&mut self) {
         let authors = std::mem::take(&mut self.lost.authors);
         authors.iter().for_each(|author| self.want_closed(*author));
-        // Of those that nothing is remembered of any more nobody is asked to speak.
+        // Incarnations without residuals need not be closed.
         let closed = |author: &&Actor| authors.contains(*author) && self.is_closed(author);
         match &self.lost.closed {
             Some((then, known)) if self.is_everywhere(known) => {
@@ -91,7 +92,7 @@ impl Partition {
                     self.lost.closed = None;
                 }
                 self.meta.residual = self.meta.residual.minus(&void);
-                // What readers had joined of it nobody shows any more.
+                // No replica still shows what read repair had merged of these dots.
                 self.ahead = self.ahead.minus(&void);
                 self.dirty |= !void.is_empty();
                 self.lost.void = void;
@@ -104,7 +105,7 @@ impl Partition {
         }
     }
 
-    /// Notes that a place remembers dots that the clock does not count.
+    /// Records that a place has a residual.
     pub(super) fn note_residual(&mut self, txn: &mut Txn<'_>, key: &[u8], id: Option<&CellId>, residual: &Context) {
         let place = id.map_or(Place::Key(key.to_vec()), |id| Place::Cell(key.to_vec(), id.clone()));
         txn.put(record::residual(self.id, key, id), record::encode(&place));
@@ -112,7 +113,7 @@ impl Partition {
         self.lost.note(authors(residual).filter(|actor| self.roster.has_fenced(actor)));
     }
 
-    /// The same of what is remembered for the partition as a whole.
+    /// Records that the partition as a whole has a residual, if it does.
     pub(super) fn note_residual_of_all(&mut self) {
         let residual = self.meta.residual.minus(&self.meta.clock);
         if !residual.is_empty() {
@@ -121,7 +122,7 @@ impl Partition {
         }
     }
 
-    /// Forgets the residuals that the clock has caught up with; where nothing else was left, nothing is.
+    /// Removes the residuals that the clock now covers, and records that become empty as a result.
     pub(crate) fn strip(&mut self, txn: &mut Txn<'_>) -> Result<(), StoreError> {
         if !std::mem::take(&mut self.strip_due) {
             return Ok(());
@@ -134,7 +135,7 @@ impl Partition {
         is_all.map(drop)
     }
 
-    /// The same for no more than [`STRIPPED_AT_ONCE`] places; were those all?
+    /// Strips at most [`STRIPPED_AT_ONCE`] places, and returns whether those were all.
     fn strip_some(&mut self, txn: &mut Txn<'_>) -> Result<bool, StoreError> {
         let prefix = record::residuals(self.id);
         let (mut noted, last) = (Vec::new(), self.lost.looked_at.take());
@@ -160,7 +161,7 @@ impl Partition {
                 let cell = open.as_ref().zip(id).map(|(open, id)| self.load_cell(txn, open, id)).transpose()?;
                 Ok((open, cell))
             });
-            // What is damaged is healed first.
+            // Damaged records must be repaired first.
             let Ok((open, cell)) = loaded else {
                 is_all = false;
                 continue;
@@ -168,7 +169,7 @@ impl Partition {
             let remembered = cell.as_ref().map(|cell| &cell.state.residual);
             let remembered = remembered.or_else(|| open.as_ref().map(|open| &open.record.residual));
             if let Some(same) = remembered.filter(|it| !it.is_empty() && self.to_remember(it) == **it) {
-                // Nothing to write: it waits for somebody who is away, perhaps for days.
+                // Nothing to write: the residual may wait for an absent node for days.
                 self.strip_due = true;
                 self.lost.note(authors(same).filter(|actor| self.roster.has_fenced(actor)));
                 continue;
@@ -218,7 +219,7 @@ mod tests {
         partition.hear(from, clock.clone(), note, 0);
     }
 
-    /// Looks through what is remembered so often that all is done which can be; is something remembered still?
+    /// Strips residuals until nothing more can be done, and returns whether one remains.
     fn remembers(partition: &mut Partition, txn: &mut Txn<'_>) -> bool {
         for _ in 0..4 {
             partition.advance_stability(txn).expect("it can be");

@@ -1,4 +1,4 @@
-//! Map and reduce over a page of keys, where they are.
+//! Runs map and reduce over a page of local keys.
 
 use crate::coverage::Reduced;
 use crate::operation::Failure;
@@ -9,15 +9,15 @@ use crate::partition::write::{Moment, Writing};
 use crate::record::{self, KeyHash};
 use crate::store::Txn;
 
-/// What one page may come to.
+/// The size limit for the results of one page.
 const MAPPED_BYTES: usize = 8 * 1024 * 1024;
 
-/// How many keys are read before the first of them is looked at: with each comes its value.
+/// The number of keys loaded at a time. Each comes with its value.
 const READ_AT_ONCE: u32 = 16;
 
 impl Partition {
-    /// What a page of keys, from a hash on, comes to; and where the next one begins. It is shorter than asked for if it
-    /// takes long.
+    /// Maps and reduces a page of keys from a hash on, and returns the results and the start of the next page. The page
+    /// ends early if it takes too long.
     pub(crate) fn map_page(
         &mut self,
         txn: &mut Txn<'_>,
@@ -33,7 +33,7 @@ impl Partition {
             (next, left) = (following, left.saturating_sub(READ_AT_ONCE));
             let mut last = None;
             for (key, kind) in keys {
-                // Keys whose hashes begin alike stand on one page.
+                // Keys with the same hash prefix must be on one page.
                 let hash = record::key_hash(&key.0).page();
                 if last.replace(hash).is_some_and(|last| last != hash) && is_long() {
                     return Ok((results.into_values().collect(), Some(hash)));

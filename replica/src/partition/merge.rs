@@ -1,4 +1,4 @@
-//! Taking in what happened elsewhere: single events, and other replicas' states.
+//! Applies remote events and merges the states of other replicas.
 
 use crdt::reading;
 
@@ -12,33 +12,33 @@ use crate::partition::{OpenCell, OpenKey, Partition};
 use crate::record::CellState;
 use crate::store::Txn;
 
-/// A merge that changed what is live in a cell.
+/// A merge that changed the live dots of a cell.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MergeNote {
     /// The key.
     pub key: Vec<u8>,
     /// The cell.
     pub cell: CellId,
-    /// Dots that came to live.
+    /// Dots that became live.
     pub dots_in: Vec<Dot>,
     /// Dots that were replaced or removed.
     pub dots_out: Vec<Dot>,
-    /// Siblings before.
+    /// The number of siblings before the merge.
     pub siblings_before: usize,
-    /// Siblings now.
+    /// The number of siblings after the merge.
     pub siblings_after: usize,
 }
 
-/// What taking something in brought about.
+/// The outcome of applying remote events or states.
 #[derive(Debug, Default)]
 pub(crate) struct Joined {
     pub(crate) merges: Vec<MergeNote>,
-    /// One dot with two payloads was met and left alone: somebody writes under a foreign name.
+    /// A dot that was found with two payloads and left unchanged. Two nodes are writing as the same actor.
     pub(crate) double_spent: Option<Dot>,
 }
 
 impl Partition {
-    /// Takes in the events of one command from their coordinator.
+    /// Applies the events of one command, received from its coordinator.
     pub(crate) fn incorporate(&mut self, txn: &mut Txn<'_>, changes: &[Change]) -> Result<Joined, StoreError> {
         let mut joined = Joined::default();
         // Several siblings that are written at once are one change of their cell.
@@ -63,7 +63,7 @@ impl Partition {
         Ok(joined)
     }
 
-    /// Takes in events of one author on one cell.
+    /// Applies events of one author to one cell.
     fn incorporate_in_cell(
         &mut self,
         txn: &mut Txn<'_>,
@@ -181,10 +181,11 @@ impl Partition {
         Ok(joined)
     }
 
-    /// Joins what the owners that answered a read know together. The clock stays: a cell is not a partition.
+    /// Merges the combined result of a quorum read. The clock is unchanged, since the result covers only one key.
     ///
-    /// What is live no more of what they have seen is remembered, until the clock has caught up: a third owner may show
-    /// it still. So there may be cells here and no clock, to be dropped should this node not come to own the partition.
+    /// Dots that the owners have seen and removed stay in a residual until the clock catches up, because a third owner
+    /// may still show them. So cells can exist here without a clock; they are dropped unless this node becomes an
+    /// owner.
     pub(crate) fn repair(&mut self, txn: &mut Txn<'_>, key: &KeyState, clock: &Context) -> Result<Joined, StoreError> {
         let mut joined = Joined::default();
         self.debris = true;
@@ -197,7 +198,7 @@ impl Partition {
         let live: Context = key.cells.iter().flat_map(|(_, state)| state.live.dots().copied()).collect();
         let mut removed = self.meta.clock.lacking(clock).minus(&live);
         removed.union(&key.residual);
-        // Of a whole key it is remembered once.
+        // For a whole key, the residual is stored once, on the key.
         let of_each = if key.whole { &Context::new() } else { &removed };
         for (id, state) in all {
             let theirs = [clock, &key.residual, &state.residual];
@@ -234,12 +235,12 @@ impl Joined {
     }
 }
 
-/// Is it the reset of a counter, which goes when it has settled?
+/// Returns whether the entry is a counter reset, which is deleted once it has settled.
 fn is_reset(dot: &Dot, entry: &Entry) -> bool {
     matches!(entry.content, crdt::Content::Reset { .. }) && !remembers_expiry(dot, entry)
 }
 
-/// How many siblings the cell shows; a member, which has no value, counts as one.
+/// Returns the number of siblings that the cell shows. A member, which has no value, counts as one.
 fn shown(cell: &Cell) -> usize {
     reading::siblings(cell).len().max(usize::from(reading::is_present(cell)))
 }

@@ -1,40 +1,40 @@
-//! What is noted of writes while they are carried out, for an application that tells others of them.
+//! Notes on the side effects of writes, for applications that send notifications.
 
 use crate::model::place::CellId;
 
-/// Something that a write did to a key beside what it was asked to.
+/// A side effect that a write had on a key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct WriteNote {
     /// The key.
     pub key: Vec<u8>,
-    /// What it was.
+    /// The side effect.
     pub what: Noted,
 }
 
-/// What is noted.
+/// The kinds of note on a write.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Noted {
-    /// The key's time was over, and it was removed.
+    /// The key had expired, and was removed.
     Ended,
-    /// A cell has more siblings, or fewer, than it had.
+    /// The number of siblings in a cell changed.
     Siblings {
-        /// Which cell.
+        /// The cell.
         cell: CellId,
-        /// How many it had.
+        /// The number before the write.
         before: usize,
-        /// How many it has.
+        /// The number after the write.
         after: usize,
     },
-    /// Whatever the application wants to be told of once all of its call is carried out.
+    /// The application's own note, to be handled once its whole call has been executed.
     Own(&'static str),
 }
 
-/// The notes of a write in the making; none are taken while nobody watches.
+/// The notes of a write in progress. None are taken unless writes are watched.
 #[derive(Debug, Default)]
 pub(super) struct Notes(Option<Vec<WriteNote>>);
 
 impl Notes {
-    /// To be filled.
+    /// Creates an empty list that accepts notes.
     pub(super) fn wanted() -> Self {
         Self(Some(Vec::new()))
     }
@@ -43,7 +43,7 @@ impl Notes {
         self.0.is_some()
     }
 
-    /// Others of the same kind, empty.
+    /// Creates an empty list that accepts notes if this one does.
     pub(super) fn alike(&self) -> Self {
         Self(self.0.as_ref().map(|_| Vec::new()))
     }

@@ -1,6 +1,6 @@
-//! Commands of an application's own that decide by what they see: carried out where the key's partition is coordinated,
-//! in one atomic batch. (In Dynamo, and in Riak's buckets of application state, a read and a write are two requests
-//! with a context between them; here the code travels to the data, as riak_core's vnode commands do.)
+//! Procedures: application-defined commands that read and write on the coordinator, in one atomic batch. In Dynamo and
+//! Riak, a read and a write are two requests linked by a context. Here the command travels to the data, like a
+//! riak_core vnode command.
 
 use std::fmt;
 
@@ -8,13 +8,13 @@ use crate::model::place::CellKind;
 use crate::operation::{ByteString, Failure, Write, Written};
 use crate::partition::Keys;
 
-/// What a map has to say of a key: values under names.
+/// The output of a map function for one key: pairs of name and value.
 pub type Mapped = Vec<(ByteString, ByteString)>;
 
-/// What [`Write::Call`](crate::Write::Call) means.
+/// The application's implementation of [`Write::Call`](crate::Write::Call) and related requests.
 ///
-/// A call sees what its coordinator sees, whatever other owners know by then: two coordinators on two sides of a
-/// partition both carry theirs out, and the cells merge as ever.
+/// A call sees only its coordinator's copy. Coordinators on both sides of a netsplit each execute their calls, and the
+/// cells merge as usual.
 ///
 /// ```
 /// use replica::{CellId, CellKind, Failure, Keys, Procedures, Read, Write};
@@ -36,15 +36,15 @@ pub type Mapped = Vec<(ByteString, ByteString)>;
 /// }
 /// ```
 pub trait Procedures: fmt::Debug + Send + Sync {
-    /// Carries a call out, and says what the caller is told. The same call on the same cells must do the same
-    /// everywhere. What it cannot do it says by a [`Failure`]: a panic ends the node.
+    /// Executes a call and returns the reply for the caller. It must be deterministic for the same call and cells.
+    /// Report errors as a [`Failure`]: a panic stops the node.
     ///
     /// # Errors
     /// A [`Failure`]; nothing is changed then.
     fn call(&self, call: &[u8], keys: &mut Keys<'_, '_>) -> Result<Vec<u8>, Failure>;
 
-    /// Says something of keys that it may only look at: what [`Read::Call`](crate::Read::Call) means. It runs where the
-    /// key is coordinated, on what enough owners have together.
+    /// Executes a read-only [`Read::Call`](crate::Read::Call) on the coordinator, against the merged state of a read
+    /// quorum.
     ///
     /// # Errors
     /// A [`Failure`].
@@ -53,31 +53,29 @@ pub trait Procedures: fmt::Debug + Send + Sync {
         Err(Failure::NotUnderstood)
     }
 
-    /// Does a call leave the same if it is carried out twice? Then it may be passed on again if the node that it was passed
-    /// on to is gone ([`Settings::repeats_writes`](crate::Settings::repeats_writes)).
+    /// Returns whether a call is idempotent. If so, it may be retried when the node that it was forwarded to fails
+    /// ([`Settings::repeats_writes`](crate::Settings::repeats_writes)).
     fn may_be_repeated(&self, call: &[u8]) -> bool {
         let _ = call;
         false
     }
 
-    /// Does somebody want to know of writes? Asked before each. If so, notes are taken ([`Keys::take_notes`]), and
-    /// every write but calls and removals of everything goes through [`Procedures::write`].
+    /// Returns whether writes are being watched; called before each write. If so, notes are taken
+    /// ([`Keys::take_notes`]), and every write except calls and partition clears goes through [`Procedures::write`].
     fn is_watched(&self) -> bool {
         false
     }
 
-    /// Carries out a write of one key while writes are watched, be it a client's or the removal of a key whose time is
-    /// over.
+    /// Executes a write to one key while writes are watched: a client's write, or the removal of an expired key.
     ///
     /// # Errors
-    /// As [`Keys::write`], which is to carry it out.
+    /// As [`Keys::write`], which the implementation must call to execute the write.
     fn write(&self, key: &[u8], write: &Write, keys: &mut Keys<'_, '_>) -> Result<Written, Failure> {
         keys.write(key, write)
     }
 
-    /// Says what a key contributes to a [`Sweep`](crate::Sweep); runs where the key is, on the thread that serves its
-    /// partition, and holds that up meanwhile. It may look at the key (and others of its partition), and changes
-    /// nothing.
+    /// Returns a key's contribution to a [`Sweep`](crate::Sweep). It runs on the thread that serves the key's
+    /// partition, and blocks that thread. It may read any key of the partition, but not write.
     ///
     /// # Errors
     /// A [`Failure`]; it ends the sweep.
@@ -86,14 +84,14 @@ pub trait Procedures: fmt::Debug + Send + Sync {
         Err(Failure::NotUnderstood)
     }
 
-    /// Begins a page of keys to be mapped, and gives what says, before each further key, whether that takes too long by
-    /// now: the rest is asked for again then, and others have their turn before it. For ever, if nothing is said.
+    /// Starts a page of a map job, and returns a function that tells before each further key whether the page has taken
+    /// too long. If so, other requests run before the remaining keys are requested again. By default there is no limit.
     fn page_is_long(&self) -> Box<dyn Fn() -> bool> {
         Box::new(|| false)
     }
 
-    /// Makes one value of two that were said under one name. The order in which it is applied is anybody's guess: it
-    /// must be associative and commutative.
+    /// Combines two values that were mapped to the same name. It must be associative and commutative, since the order
+    /// is unspecified.
     ///
     /// # Errors
     /// As [`Procedures::map`].
@@ -103,7 +101,7 @@ pub trait Procedures: fmt::Debug + Send + Sync {
     }
 }
 
-/// For applications that have none: every call fails with [`Failure::NotUnderstood`].
+/// An implementation for applications without procedures: every call fails with [`Failure::NotUnderstood`].
 #[derive(Clone, Copy, Debug, Default)]
 pub struct NoProcedures;
 

@@ -1,9 +1,8 @@
-//! The order of a key's cells, with places: who stands where, and who stands at a place.
+//! Rank indexes: map the cells of a key to their ranks and back.
 //!
-//! Cells stand on disk by their names. That is no order of scores, and to count one's way to a place costs as many
-//! steps as it is far. So the order of a large key is made when it is first asked for, and kept in memory and in step
-//! with the cells for as long as it is asked for. It is a copy: what becomes doubtful is forgotten, and made anew from
-//! the cells.
+//! Cells are stored in name order, which is not score order, and walking to a rank takes linear time. So a large key's
+//! index is built on first use, and kept in memory and up to date while it is in use. It is only a cache: when in doubt
+//! it is dropped and rebuilt from the cells.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::{Bound, Range};
@@ -15,18 +14,18 @@ use crdt::reading;
 use crate::id::Cell;
 use crate::model::place::CellKind;
 
-/// Orders of fewer cells are made when they are asked for, and not kept.
+/// Indexes of fewer cells are built on demand and not cached.
 const KEPT_FROM_CELLS: usize = 256;
-/// How much all orders that one core keeps may take.
+/// The memory limit for all indexes of one core.
 const KEPT_BYTES: usize = 256 * 1024 * 1024;
-/// An order that nobody asks for is forgotten after so many rounds (of a second).
+/// An unused index is dropped after this many one-second rounds.
 const KEPT_ROUNDS: u32 = 60;
-/// A block of more cells is cut in two.
+/// A block with more cells is split.
 const BLOCK_CELLS: usize = 256;
-/// What a cell takes beside its name.
+/// The memory of an indexed cell, excluding its name.
 const PLACED_BYTES: usize = 48;
 
-/// A score as bits that compare as the scores do; cells of other kinds have all the same.
+/// A score as bits that sort like the score. Cells of other kinds all have the same value.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 struct Reservation(u64);
 
@@ -34,7 +33,7 @@ impl Reservation {
     const SIGN: u64 = 1 << 63;
 
     fn of(score: f64) -> Self {
-        // Both zeros are one.
+        // Treat -0 as 0.
         let bits = (score + 0.0).to_bits();
         Self(if bits & Self::SIGN == 0 { bits | Self::SIGN } else { !bits })
     }
@@ -44,18 +43,18 @@ impl Reservation {
     }
 }
 
-/// Where a cell stands in the order of its kind.
+/// The sort position of a cell among those of its kind.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Stand {
-    /// Nobody has looked.
+    /// Not determined.
     #[default]
     Unknown,
-    /// Nowhere: it is not present, or its score is no number.
+    /// Unranked: the cell is absent, or its score is not a number.
     Nowhere,
     At(Score),
 }
 
-/// What the cells of a kind are ordered by before their names.
+/// The primary sort key of a cell. Names break ties.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Score(Reservation);
 
@@ -72,7 +71,7 @@ impl Stand {
     }
 }
 
-/// A cell in its order.
+/// An entry of the index.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Placed {
     weight: Reservation,
@@ -98,7 +97,7 @@ impl Placed {
 /// 256), by counting blocks.
 #[derive(Debug, Default)]
 pub(super) struct Order {
-    /// None is empty.
+    /// No block is empty.
     blocks: Vec<Vec<Placed>>,
     bytes: usize,
 }
@@ -109,7 +108,7 @@ impl Order {
         let bytes = cells.iter().map(Placed::bytes).sum();
         let (mut blocks, mut cells) = (Vec::with_capacity(2 * cells.len() / BLOCK_CELLS + 1), cells.into_iter());
         loop {
-            // Half full, so that what comes has room.
+            // Half full, to leave room for inserts.
             let block: Vec<Placed> = cells.by_ref().take(BLOCK_CELLS / 2).collect();
             if block.is_empty() {
                 return Self { blocks, bytes };
@@ -122,7 +121,7 @@ impl Order {
         self.blocks.iter().map(|block| block.len() as u64).sum()
     }
 
-    /// The block in which a cell stands, or would, and its place there.
+    /// Returns the block that has or would have a cell, and its position there.
     fn find(&self, key: (Reservation, &[u8])) -> (usize, Result<usize, usize>) {
         let at = self.blocks.partition_point(|block| block.last().is_some_and(|last| last.key() < key));
         match self.blocks.get(at) {
@@ -140,7 +139,7 @@ impl Order {
         let Err(place) = place else { return };
         let placed = Placed { weight, name: name.into() };
         self.bytes += placed.bytes();
-        // Behind the last of all is at the end of the last block.
+        // A cell after all others goes at the end of the last block.
         let (at, place) = match self.blocks.len() {
             0 => {
                 self.blocks.push(Vec::with_capacity(BLOCK_CELLS));
@@ -165,13 +164,13 @@ impl Order {
         }
     }
 
-    /// The place of a cell, if it stands here.
+    /// Returns the rank of a cell, if it is indexed.
     pub(super) fn place(&self, score: Score, name: &[u8]) -> Option<u64> {
         let (at, place) = self.find((score.0, name));
         Some(self.before_block(at) + place.ok()? as u64)
     }
 
-    /// The places of those with a name in this range, if all have one score.
+    /// Returns the ranks of the cells with names in this range, if all have the same score.
     pub(super) fn named(&self, least: Bound<&[u8]>, greatest: Bound<&[u8]>) -> Option<Range<u64>> {
         let last = self.blocks.last().and_then(|block| block.last());
         let (Some(first), Some(last)) = (self.blocks.first().and_then(|block| block.first()), last) else {
@@ -183,21 +182,21 @@ impl Order {
         Some(self.range((least, greatest), |placed, name| (*placed.name).cmp(name)))
     }
 
-    /// The place of the first that is not like this, where none behind one that is not is like it.
+    /// Returns the first rank at which the predicate is false. It must be false for all later ranks too.
     fn first_not(&self, is_like: impl Fn(&Placed) -> bool) -> u64 {
         let at = self.blocks.partition_point(|block| block.last().is_some_and(&is_like));
         let within = self.blocks.get(at).map_or(0, |block| block.partition_point(&is_like));
         self.before_block(at) + within as u64
     }
 
-    /// The places of those with a score in this range.
+    /// Returns the ranks of the cells with scores in this range.
     pub(super) fn between(&self, least: Bound<f64>, greatest: Bound<f64>) -> Range<u64> {
         self.range((least.map(Reservation::of), greatest.map(Reservation::of)), |placed, weight| {
             placed.weight.cmp(weight)
         })
     }
 
-    /// The places from one bound to another, by what they stand in order of.
+    /// Returns the ranks between two bounds, under the given comparison.
     fn range<T>(
         &self,
         (least, greatest): (Bound<T>, Bound<T>),
@@ -216,7 +215,7 @@ impl Order {
         from..to.max(from)
     }
 
-    /// Those at each of these places, with their scores, as far as there are any. O(cells / 256 + places log cells).
+    /// Returns the cells at each of these ranks that exists, with their scores. O(cells / 256 + places log cells).
     pub(super) fn at_each(&self, places: &[u64]) -> impl Iterator<Item = (&[u8], f64)> {
         let mut begins = Vec::with_capacity(self.blocks.len());
         let mut count = 0;
@@ -230,7 +229,7 @@ impl Order {
         })
     }
 
-    /// Those at these places, with their scores (0 where there are none). O(log cells + cells / 256 + those).
+    /// Returns the cells in a range of ranks, with their scores (0 if none). O(log cells + cells / 256 + results).
     pub(super) fn at(&self, places: Range<u64>) -> impl Iterator<Item = (&[u8], f64)> {
         let (mut skip, mut first) = (places.start, self.blocks.len());
         for (at, block) in self.blocks.iter().enumerate() {
@@ -246,7 +245,7 @@ impl Order {
     }
 }
 
-/// An order in the making.
+/// An index being built.
 #[derive(Debug)]
 pub(super) struct Draft {
     kind: CellKind,
@@ -265,27 +264,27 @@ impl Draft {
     }
 }
 
-/// What the orders of one core take together.
+/// The memory used by all indexes of one core.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Budget(Arc<AtomicUsize>);
 
 #[derive(Debug)]
 struct Kept {
     order: Order,
-    /// For how many rounds nobody has asked for it.
+    /// The number of rounds since its last use.
     idle_rounds: u32,
 }
 
-/// The orders that a partition keeps.
+/// The cached indexes of a partition.
 #[derive(Debug, Default)]
 pub(super) struct Orders {
     budget: Budget,
     kept: BTreeMap<Vec<u8>, BTreeMap<CellKind, Kept>>,
-    /// The last that was made and is not kept: one command may look at it several times.
+    /// The last index that was built but not cached. One command may use it several times.
     passing: Option<(Vec<u8>, CellKind, Order)>,
-    /// What all of them take.
+    /// The memory used by the cached indexes.
     bytes: usize,
-    /// Of which keys they have changed with the event that is being handled.
+    /// The keys whose indexes the current event has changed.
     touched: BTreeSet<Vec<u8>>,
 }
 
@@ -301,17 +300,17 @@ impl Orders {
         self.budget = budget;
     }
 
-    /// Could an order of a key's cells be here?
+    /// Returns whether the key may have an index.
     pub(super) fn may_have(&self, key: &[u8]) -> bool {
         self.passing.is_some() || !self.kept.is_empty() && self.kept.contains_key(key)
     }
 
-    /// Is the order of these cells kept?
+    /// Returns whether an index of these cells is cached.
     pub(super) fn has(&self, key: &[u8], kind: CellKind) -> bool {
         !self.kept.is_empty() && self.kept.get(key).is_some_and(|kinds| kinds.contains_key(&kind))
     }
 
-    /// The order of these cells, if it is kept.
+    /// Returns the index of these cells, if there is one.
     pub(super) fn get(&mut self, key: &[u8], kind: CellKind) -> Option<&Order> {
         if let Some((_, _, order)) = self.passing.as_ref().filter(|(of, its, _)| of == key && *its == kind) {
             return Some(order);
@@ -321,7 +320,7 @@ impl Orders {
         Some(&kept.order)
     }
 
-    /// Takes a draft, and hands it out as an order; keeps it if it is large, and there is room.
+    /// Builds an index from a draft and passes it to `then`. Caches it if it is large and there is room.
     pub(super) fn make<R>(&mut self, key: &[u8], draft: Draft, then: impl FnOnce(&Order) -> R) -> R {
         let order = Order::of(draft.cells);
         let result = then(&order);
@@ -329,7 +328,7 @@ impl Orders {
         if order.len() >= KEPT_FROM_CELLS as u64 && taken + order.bytes <= KEPT_BYTES {
             self.count(order.bytes as isize);
             self.kept.entry(key.to_vec()).or_default().insert(draft.kind, Kept { order, idle_rounds: 0 });
-            // Perhaps of what the event has changed so far.
+            // The index may include uncommitted changes of this event.
             self.touched.insert(key.to_vec());
         } else {
             self.passing = Some((key.to_vec(), draft.kind, order));
@@ -337,7 +336,7 @@ impl Orders {
         result
     }
 
-    /// A cell that stood in one place stands in another.
+    /// Updates the index after a cell's sort position changed.
     pub(super) fn moved(&mut self, key: &[u8], kind: CellKind, name: &[u8], from: Stand, to: Stand) {
         self.passing = None;
         if from == to && from != Stand::Unknown || self.kept.is_empty() {
@@ -365,20 +364,20 @@ impl Orders {
         self.budget.0.fetch_add(more as usize, Ordering::Relaxed);
     }
 
-    /// What is known of a key may be wrong.
+    /// Drops the indexes of a key.
     pub(super) fn forget(&mut self, key: &[u8]) {
         self.passing = None;
         let bytes: usize = self.kept.remove(key).iter().flatten().map(|(_, kept)| kept.order.bytes).sum();
         self.count(-(bytes as isize));
     }
 
-    /// The event that is being handled has changed nothing after all.
+    /// Drops the indexes that the current event changed, after it was rolled back.
     pub(super) fn forget_touched(&mut self) {
         self.passing = None;
         std::mem::take(&mut self.touched).iter().for_each(|key| self.forget(key));
     }
 
-    /// The event that is being handled stands.
+    /// Commits the changes of the current event.
     pub(super) fn settle(&mut self) {
         self.passing = None;
         if !self.touched.is_empty() {
@@ -386,8 +385,7 @@ impl Orders {
         }
     }
 
-    /// A round has passed: what nobody asks for goes, and so does some of what is asked for while all together are too
-    /// large.
+    /// Ages the indexes by one round. Drops idle ones, and all of this partition's if the budget is exceeded.
     pub(super) fn age(&mut self) {
         self.passing = None;
         if self.kept.is_empty() {
@@ -404,7 +402,7 @@ impl Orders {
         idle.iter().for_each(|key| self.forget(key));
     }
 
-    /// Nothing is known any more.
+    /// Drops all indexes.
     pub(super) fn clear(&mut self) {
         self.passing = None;
         self.touched.clear();

@@ -1,11 +1,11 @@
-//! What mapped values come to.
+//! Accumulates the results of a map-reduce job.
 
 use std::collections::BTreeMap;
 
 use crate::operation::{ByteString, Failure};
 use crate::partition::procedure::Procedures;
 
-/// Values by name, each made of all that were said under it.
+/// The reduced value for each name.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Reduced {
     values: BTreeMap<ByteString, ByteString>,
@@ -32,7 +32,7 @@ impl Reduced {
         Ok(())
     }
 
-    /// How large names and values are together.
+    /// Returns the total size of the names and values.
     pub(crate) fn bytes(&self) -> usize {
         self.bytes
     }

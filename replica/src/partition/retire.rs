@@ -1,19 +1,18 @@
-//! Runs that are over: what is said of them once for all, so that a clock does not grow with every restart.
+//! Compacts the clock entries of retired incarnations, so that a clock does not grow with every restart.
 //!
 //! ```text
-//! the node has started again --> everybody says that it takes nothing from the runs before, and what it has of them
-//!     --> all of that is in every replica's durable clock: this replica seals
-//!     --> every replica has sealed, by its durable clock: this one fills                       (see `crate::context`)
+//! the node restarts --> every node fences its earlier incarnations, and reports the events that it has of them
+//!   --> all of those events are in every replica's durable clock: this replica seals
+//!   --> every replica's durable clock has the seal: this replica fills the gaps (see `crate::context`)
 //! ```
-//! That a node has started again is no proof that nobody lives on in an earlier run: a copy of its data directory may,
-//! out of reach of everybody. So some time has to pass first (`Settings::over_after_ms`).
+//! A restart does not prove that the earlier incarnation has stopped: a copy of its data directory may be running out
+//! of reach. So sealing waits for `Settings::over_after_ms`.
 //!
-//! The last run of a node that was replaced is over, too: what was lost of it would leave a gap in clocks for ever. One
-//! that was removed may have been cut off only, and be a member again by a layout of its own side.
+//! The last incarnation of a replaced node is retired too, or its lost events would leave a permanent gap in clocks.
+//! That of a removed node is not: it may only have been cut off, and may return through a layout from its own side.
 //!
-//! A replica that seals has everything there is of those runs, whatever others have sealed by then: a disk that was
-//! lost since, or an old copy of one, has lost the seal with it. Whoever has no seal and meets a clock that was filled
-//! is streamed the partition.
+//! A replica seals only when it has every event of those incarnations, whatever others have sealed, because a lost or
+//! restored disk has lost its seal too. A replica without the seal that meets a filled clock is streamed the partition.
 
 use std::collections::BTreeSet;
 
@@ -24,11 +23,12 @@ use crate::store::Txn;
 
 impl Partition {
     /// Of each node with events here of runs that are over: the run before which they were. That is its present one, or,
-    /// of a node that was replaced, the one after its last.
+    /// Returns, for each node with retired incarnations in the clock, the incarnation that follows them: its current
+    /// one, or for a replaced node the one after its last.
     fn runs_after_others(&self) -> Vec<Actor> {
         let clock = &self.meta.clock;
         let nodes: BTreeSet<_> = clock.stretches().map(|(first, _)| first.actor.node).collect();
-        // Of one that has gone nobody may have been told of the last run but by what it wrote. (A seal is no event.)
+        // A departed node's last incarnation may be known only from its writes. A seal is not an event.
         let after_gone = |node: &NodeId| {
             let gone = self.roster.gone.get(node)?;
             let after = |run: Incarnation| Incarnation(run.0.saturating_add(gone.is_replaced.into()));
@@ -46,7 +46,7 @@ impl Partition {
         nodes.into_iter().filter_map(run_of).filter(has_others).collect()
     }
 
-    /// Says of runs that are over what can be said by now.
+    /// Seals or fills retired incarnations where that is possible now.
     pub(super) fn count_runs_that_are_over(&mut self, txn: &Txn<'_>) -> Result<(), StoreError> {
         if !self.is_replica || self.inbound.is_some() || self.incomplete {
             return Ok(());
@@ -71,21 +71,21 @@ impl Partition {
         Ok(())
     }
 
-    /// Is nothing here of a run that is over, or of those before, which its clock does not count? What readers have
-    /// joined ahead of it may be of an event that was lost everywhere since. What such an event has left in a cell here
-    /// the sums tell, and it is written anew: then there is nothing left of it, and it is not waited for any more.
+    /// Returns whether the clock covers every live dot of `last` and earlier incarnations. Read repair may have merged
+    /// a dot whose event was then lost everywhere. Verification rewrites such a value under a new dot, which ends the
+    /// wait.
     fn is_all_counted(&mut self, txn: &Txn<'_>, last: &Actor) -> Result<bool, StoreError> {
         let uncounted = self.meta.clock.lacking(&self.ahead.until(last));
         if uncounted.is_empty() {
             return Ok(true);
         }
-        // Everything has to be read for that: less and less often.
+        // This reads the whole partition, so back off exponentially.
         self.looks_for_uncounted += 1;
         if !self.looks_for_uncounted.is_power_of_two() {
             return Ok(false);
         }
         for key in self.keys(txn)? {
-            // What is damaged may have some, until it is healed.
+            // A damaged record may hold such a dot until it is repaired.
             let Ok(open) = self.open(txn, &key) else { return Ok(false) };
             for id in self.cell_ids(txn, &open)? {
                 let Ok(cell) = self.load_cell(txn, &open, id) else { return Ok(false) };
@@ -99,19 +99,19 @@ impl Partition {
         Ok(true)
     }
 
-    /// Is there anything to be said of some yet?
+    /// Returns whether any retired incarnation is still to be sealed or filled.
     pub(super) fn has_runs_to_count(&self) -> bool {
         self.is_replica && !self.runs_after_others().is_empty()
     }
 
-    /// Whose end is waited for.
+    /// Returns the incarnations that must be closed before this replica can seal.
     pub(super) fn runs_to_close(&self) -> impl Iterator<Item = Actor> + '_ {
         let unsealed = self.runs_after_others().into_iter().filter(|run| !self.meta.clock.is_sealed(run));
         unsealed.filter_map(|run| before(&run)).filter(|_| self.is_replica)
     }
 }
 
-/// The run before one, as far as anybody knows: nobody need have lived it.
+/// Returns the preceding incarnation number, which need not have been used.
 fn before(run: &Actor) -> Option<Actor> {
     let incarnation = Incarnation(run.incarnation.0.checked_sub(1)?);
     Some(Actor { incarnation, ..*run })

@@ -1,13 +1,15 @@
-//! What every replica has: when the log may forget, and when a counter's reset has done its work.
+//! Causal stability: decides when log entries and counter resets can be deleted.
 //!
-//! *Stable*: in the durable clock of every replica. Log entries of stable dots go. *Settled*: stable, and so is
-//! everything that was minted before its minter knew. Only then can no increment of a replica arrive any more that has
-//! not seen a settled reset. *Over*: of a run of increments that a reset has seen, no more can arrive either. As long
-//! as its author runs, it must have said that it knows the reset (or that it holds nothing here any more), and all it
-//! had minted by then must be stable. Once it has started again, what it wrote last may be held by nobody but one that
-//! stood in for an owner: then its earlier self must be *closed*. Every node says that it takes nothing directly from
-//! that self any more (the later one *fences* it) and what it has of it; when all of that is stable, there is nothing
-//! left to arrive.
+//! A dot is *stable* once it is in every replica's durable clock. Its log entry is then deleted.
+//!
+//! A dot is *settled* once it is stable, and so is everything that any replica minted before it had the dot. Only then
+//! can no increment arrive from a replica that has not seen a reset.
+//!
+//! A run of increments that a reset has seen is *over* once no more of it can arrive. If its author is still running,
+//! the author must have reported that it has the reset (or holds nothing here), and all that it had minted by then must
+//! be stable. If the author has restarted, only a stand-in may hold its last writes, so the earlier incarnation must be
+//! *closed*: every node reports that it has *fenced* it (accepts no more deltas from it) and which of its events it
+//! has, and all of those are stable.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
@@ -26,23 +28,23 @@ use crate::store::Txn;
 pub(crate) struct Stability {
     stable: Context,
     settled: Context,
-    /// Was more stable than settled, last?
+    /// Whether some stable dots were unsettled at the last check.
     is_unsettled: bool,
-    /// Is it known that no reset waits to settle? Then none is looked for.
+    /// Whether it is known that no reset is waiting to settle, which saves a scan.
     has_no_resets: bool,
-    /// What was stable when the wait began, and what must be stable for it to be settled.
+    /// The stable set when the wait began, and the set that must become stable for it to be settled.
     settling: Option<(Context, Context)>,
-    /// Whose word is wanted on runs of increments that settled resets have seen.
+    /// The authors that must report on runs of increments that settled resets have seen.
     asked_of: BTreeSet<NodeId>,
-    /// Who wrote such runs and has started again since, with what each node has said to hold of it.
+    /// The incarnations being closed, with the events that each node has reported of them.
     closing: BTreeMap<Actor, BTreeMap<NodeId, Context>>,
 }
 
-/// Whose word is wanted before a run of increments counts as over.
+/// The report that is needed before a run of increments is over.
 enum WantedWord {
-    /// That of its author.
+    /// A report from its author.
     Author(NodeId),
-    /// That of every node on an author that has started again.
+    /// A report from every node, because the author has restarted.
     Everybodys,
 }
 
@@ -57,12 +59,12 @@ impl Partition {
         self.is_alone() || self.stability.settled.contains(dot)
     }
 
-    /// Has the reset done its work on this run: can no increment of it arrive any more that has not seen the reset?
+    /// Returns whether no increment of this run can still arrive that has not seen the reset.
     pub(crate) fn is_done(&self, reset: &Dot, mark: &Seen) -> bool {
         self.is_settled(reset) && self.may_go_on(reset, mark).is_none()
     }
 
-    /// What has to be known before the run can count as over by this reset.
+    /// Returns the report that is still needed before the run is over for this reset.
     fn may_go_on(&self, reset: &Dot, mark: &Seen) -> Option<WantedWord> {
         let (author, first) = (mark.run.actor, mark.run.counter);
         if author == self.me || self.is_alone() {
@@ -78,7 +80,7 @@ impl Partition {
         (!says_so).then_some(WantedWord::Author(author.node))
     }
 
-    /// Is everything of this run, and of those before it, stable that is in this context?
+    /// Returns whether all dots in `context` of this incarnation and earlier ones are stable.
     fn is_stable(&self, actor: &Actor, context: &Context) -> bool {
         self.stability.stable.has_all_of(&context.until(actor))
     }
@@ -90,28 +92,26 @@ impl Partition {
             Some(word) => self.is_stable(actor, word),
             None => false,
         };
-        // What a replica has told since counts as well: it may have got it from one that had dropped it before it was
-        // asked.
+        // A replica's later clock counts too: it may have events from a node that dropped them before it was asked.
         let has_told = |node: &NodeId| {
             self.peers.get(node).is_some_and(|peer| peer.is_fresh && self.is_stable(actor, &peer.clock))
         };
         self.roster.runs.keys().all(has_all) && self.others.iter().all(has_told)
     }
 
-    /// What was said of runs that are over was said under another picture: who had something then may have handed it on
-    /// since.
+    /// Discards the closing reports after a view change, since a node may have handed events off after it reported.
     pub(super) fn forget_words(&mut self) {
         self.stability.closing.values_mut().for_each(BTreeMap::clear);
     }
 
-    /// A node takes nothing directly from the actor any more, and has this of it.
+    /// Records that a node has fenced the actor, and has these events of it.
     pub(crate) fn hear_closed(&mut self, from: NodeId, actor: &Actor, dots: Context) {
         if let Some(words) = self.stability.closing.get_mut(actor) {
             words.insert(from, dots);
         }
     }
 
-    /// Whom to ask to close which actors.
+    /// Returns each incarnation being closed with each node that has yet to report on it.
     pub(crate) fn to_close(&self) -> Vec<(NodeId, Actor)> {
         let silent = |(actor, words): (&Actor, &BTreeMap<NodeId, Context>)| {
             let nodes = self.roster.runs.keys().filter(|node| **node != self.me.node && !words.contains_key(node));
@@ -120,20 +120,20 @@ impl Partition {
         self.stability.closing.iter().flat_map(silent).collect()
     }
 
-    /// Whose word is wanted: of those who could say that a run of increments is over, and of those who held something
-    /// for a replica by their last word (that they have dropped it may have been lost).
+    /// Returns the nodes to ask for their clocks: authors of open runs of increments, and stand-ins that last reported
+    /// data. A stand-in's report that it dropped its copy may have been lost.
     pub(crate) fn asked_of(&self) -> BTreeSet<NodeId> {
         self.stability.asked_of.iter().copied().chain(self.visitors()).collect()
     }
 
-    /// Is this in the durable clock of every replica, and of those that were replicas and have not dropped what they
-    /// had?
+    /// Returns whether `context` is in the durable clock of every replica, and of every previous owner that still has
+    /// data.
     pub(super) fn is_everywhere(&self, context: &Context) -> bool {
         let has_it = |node: &NodeId| self.peers.get(node).is_some_and(|peer| peer.clock.has_all_of(context));
         self.stability.stable.has_all_of(context) && self.former.iter().all(has_it) && self.inbound.is_none()
     }
 
-    /// Wants everybody's word on an author that has started again.
+    /// Starts closing an earlier incarnation.
     pub(super) fn want_closed(&mut self, author: Actor) {
         self.stability.closing.entry(author).or_default();
     }
@@ -142,7 +142,7 @@ impl Partition {
         !self.stability.asked_of.is_empty() || !self.stability.closing.is_empty()
     }
 
-    /// Is anything logged, or waiting to settle, that may have become stable?
+    /// Returns whether anything that is logged or unsettled may have become stable.
     pub(crate) fn awaits_stability(&self) -> bool {
         self.stability.settling.is_some()
             || self.stability.is_unsettled
@@ -198,8 +198,8 @@ impl Partition {
         txn.put(DotTable::Resets.record(self.id, dot), record::encode(place));
     }
 
-    /// A reset that every replica has, and that no late increment can need, goes - unless a live tally is still
-    /// read against it; the tally's next increment carries the mark on, and then it goes.
+    /// Deletes the resets that every replica has and that no late increment can need. A reset stays while a live tally
+    /// is read against it, until the tally's next increment carries the mark on.
     fn drop_settled_resets(&mut self, txn: &mut Txn<'_>) -> Result<(), StoreError> {
         self.lost.is_going_over = true;
         let dropped = self.drop_those_settled(txn);
@@ -223,7 +223,7 @@ impl Partition {
             let dot = DotTable::dot_in(&path)?;
             let place: Place = record::decode(&place)?;
             let (true, Place::Cell(key, id)) = (self.is_settled(&dot), place) else { continue };
-            // What is damaged is healed first: were this to fail, there would never be time for it.
+            // Skip damaged records: an error here would keep their repair from ever running.
             let Ok(mut open) = self.open(txn, &key) else { continue };
             let Ok(mut cell) = self.load_cell(txn, &open, id) else { continue };
             let tallies = crdt::reading::tallies(&cell.state.live);
@@ -234,7 +234,8 @@ impl Partition {
             let awaited: Vec<WantedWord> = seen.iter().filter_map(|mark| self.may_go_on(&dot, mark)).collect();
             let needed = !awaited.is_empty() || seen.iter().any(|mark| tallies.needs(mark));
             if !awaited.is_empty() {
-                // It goes when all of them are over: of those that are already, the words count until then.
+                // The reset is deleted when all its runs are over. Until then, keep the reports on those that already
+                // are.
                 let authors = seen.iter().map(|mark| mark.run.actor);
                 closing.extend(authors.filter(|author| self.roster.has_fenced(author)));
             }

@@ -1,10 +1,10 @@
-//! Streaming a partition in key order, when events alone cannot bring a replica up to date: it is new, was wiped,
-//! or has been away for longer than the log reaches.
+//! Streams a partition in key order to a replica that the log cannot bring up to date, because it is new, was wiped, or
+//! was away too long.
 //!
-//! Each range is joined *as a range*: cells of the receiver that the sender does not have are joined as empty. The
-//! *floor* is the sender's clock at the start, and all it had removed beyond it; it counts in the context of everything
-//! the cursor has passed, and is added to the clock when the stream ends, not before. The state of a stream is in
-//! memory only: after a crash it starts again, and what was joined by then is merely early.
+//! Each range is merged as a whole: cells that only the receiver has are merged with empty ones. The *floor* is the
+//! sender's clock and residual at the start. It is part of the context of every cell that the cursor has passed, and is
+//! added to the clock only when the stream ends. Stream state is in memory only. After a crash the stream restarts, and
+//! cells merged so far are merely ahead of the clock.
 
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;
@@ -24,24 +24,24 @@ use crate::store::Txn;
 #[derive(Debug)]
 pub(crate) struct Inbound {
     pub(crate) source: NodeId,
-    /// Is this an owner that has fallen behind, not one that joins?
+    /// Whether the receiver is an owner that fell behind, rather than a new one.
     pub(crate) has_fallen_behind: bool,
-    /// The source's clock when it began; nothing before its first answer.
+    /// The source's clock at the start. Empty before its first answer.
     pub(crate) floor: Context,
-    /// What the source had removed in the whole partition, beyond its clock, when it began.
+    /// The source's partition-wide residual at the start.
     pub(crate) floor_residual: Context,
     pub(crate) cursor: Option<Cursor>,
     pub(crate) heard_at_ms: u64,
 }
 
 impl Inbound {
-    /// Has the cursor passed this cell?
+    /// Returns whether the cursor has passed this cell.
     pub(crate) fn has_passed(&self, partition: PartitionId, key: &[u8], cell: &CellId) -> bool {
         self.cursor.as_ref().is_some_and(|cursor| !is_after(cursor, partition, key, cell))
     }
 }
 
-/// Does the cell stand after the cursor in the partition's order?
+/// Returns whether the cell comes after the cursor in the partition's order.
 fn is_after(cursor: &Cursor, partition: PartitionId, key: &[u8], cell: &CellId) -> bool {
     let order = |key| record::key_record(partition, key);
     match order(key).cmp(&order(&cursor.key.0)) {
@@ -52,7 +52,7 @@ fn is_after(cursor: &Cursor, partition: PartitionId, key: &[u8], cell: &CellId) 
 }
 
 impl Partition {
-    /// Begins to receive a stream, dropping one that went on.
+    /// Starts receiving a stream, and abandons any current one.
     pub(crate) fn begin_stream(&mut self, source: NodeId, now_ms: u64, has_fallen_behind: bool) {
         (self.debris, self.incomplete) = (true, true);
         self.inbound = Some(Inbound {
@@ -65,7 +65,7 @@ impl Partition {
         });
     }
 
-    /// The stream being received: from whom, where it stands, and when it last moved.
+    /// Returns the source, cursor and time of last progress of the incoming stream.
     pub(crate) fn inbound(&self) -> Option<(NodeId, Option<&Cursor>, u64)> {
         self.inbound.as_ref().map(|inbound| (inbound.source, inbound.cursor.as_ref(), inbound.heard_at_ms))
     }
@@ -113,7 +113,7 @@ impl Partition {
         Ok((StreamedRange { after, upto, keys, clock, residual, noted }, bytes))
     }
 
-    /// What was removed here beyond the clock, place by place.
+    /// Returns the residuals of all keys and cells.
     fn noted_residuals(&self, txn: &Txn<'_>) -> Result<Vec<(Place, Context)>, StoreError> {
         let (prefix, mut places) = (record::residuals(self.id), Vec::new());
         txn.scan(&prefix, &prefix, &mut |_, place| {
@@ -135,9 +135,8 @@ impl Partition {
         Ok(noted)
     }
 
-    /// Remembers what the source had removed when the stream began. By the time the cursor comes to the place, the
-    /// source may have incorporated those dots and have nothing left there to tell of them; but events of the
-    /// floor rely on their having been seen.
+    /// Stores the residuals that the source had when the stream began. The source may strip them before the cursor
+    /// reaches their place, but events in the floor rely on those dots having been seen.
     fn take_noted(&mut self, txn: &mut Txn<'_>, noted: &[(Place, Context)]) -> Result<(), StoreError> {
         for (place, residual) in noted {
             let Some(key) = place.key() else { continue };
@@ -195,8 +194,8 @@ impl Partition {
         Ok((KeyState { key: key.into(), residual, cells, whole: false, events: Vec::new() }, cut))
     }
 
-    /// Takes in a range; says whether the stream is complete. A range that does not fit where the stream stands
-    /// (a late duplicate) is passed over.
+    /// Merges a range, and returns whether the stream is complete. A range that does not start at the cursor, such as a
+    /// late duplicate, is ignored.
     pub(crate) fn take_range(
         &mut self,
         txn: &mut Txn<'_>,
@@ -239,8 +238,8 @@ impl Partition {
     fn join_range(&mut self, txn: &mut Txn<'_>, range: &StreamedRange) -> Result<Joined, StoreError> {
         let mut joined = Joined::default();
         let (no_context, no_cell) = (Context::new(), Cell::new());
-        // What is ahead of the clock here with the range. Of one that joins this is nearly all there is, and little is
-        // read there before the stream ends: for that it counts what will be ahead then.
+        // Find the range's dots that are ahead of the local clock. On a new owner that would be nearly all, and it
+        // serves few reads before the stream ends, so it counts only those that will be ahead then.
         let mut counted = self.meta.clock.clone();
         self.inbound.iter().filter(|it| !it.has_fallen_behind).for_each(|inbound| counted.union(&inbound.floor));
         let ahead = counted.lacking(&range.clock);
@@ -256,7 +255,7 @@ impl Partition {
                 let (live, residual) =
                     state.map_or((&no_cell, &no_context), |(_, state)| (&state.live, &state.residual));
                 let theirs = [&range.clock, &range.residual, key_residual, residual];
-                // What is new there may have replaced some of that, which another owner may show still, or send late.
+                // A new dot may have replaced some of those, which another owner may still show or send late.
                 let is_new = !ahead.is_empty() && live.dots().any(|dot| ahead.contains(dot));
                 let removed = if is_new { ahead.minus(&live.dots().copied().collect()) } else { Context::new() };
                 joined.add(self.join_cell(

@@ -1,9 +1,8 @@
-//! Anti-entropy by clocks: a replica sends its clock, and gets the events it lacks with the cells they touched.
+//! Clock-based anti-entropy: a replica sends its clock, and receives the events it lacks with the cells they touched.
 //! The cost is proportional to what is missing.
 //!
-//! Answers are cut *by cell*: with a cell come all its missing events, so that its state never runs ahead of the events
-//! that are counted in. Where an event concerns a whole key, the key comes at once. What the sender has removed beyond
-//! its clock is kept here as residual.
+//! Answers are split between cells. A cell comes with all its missing events, so that its state is never ahead of the
+//! clock. If an event concerns a whole key, the whole key is sent. The receiver keeps the sender's residuals.
 
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
@@ -22,7 +21,7 @@ use crate::store::Txn;
 /// More missing events than this are cheaper to stream.
 const LOGGED_EVENTS: u64 = 65_536;
 
-/// What another replica lacks.
+/// The data that another replica lacks.
 #[derive(Debug)]
 pub(crate) enum Backlog {
     /// Nothing.
@@ -34,7 +33,7 @@ pub(crate) enum Backlog {
 }
 
 impl Partition {
-    /// What a replica with the clock `theirs` lacks.
+    /// Returns the data that a replica with the clock `theirs` lacks.
     pub(crate) fn backlog(&self, txn: &Txn<'_>, theirs: &Context) -> Result<Backlog, StoreError> {
         let missing = theirs.lacking(&self.meta.clock);
         if missing.is_empty() {
@@ -105,7 +104,7 @@ impl Partition {
         Ok(KeyState { key: ByteString(key), residual: open.record.residual, cells, whole: true, events })
     }
 
-    /// As many of the touched cells as there is room for, one at least, each with all its events; are those all?
+    /// Returns as many touched cells as fit, at least one, each with all its events, and whether those are all.
     fn some_cells_state(
         &self,
         txn: &Txn<'_>,
@@ -136,7 +135,7 @@ impl Partition {
         Ok((KeyState { key: ByteString(key), residual, cells, whole: false, events }, is_all))
     }
 
-    /// Takes in an answer: joins the cells, then counts the events in.
+    /// Applies an answer: merges the cells, then adds the events to the clock.
     pub(crate) fn take_missing(&mut self, txn: &mut Txn<'_>, missing: &MissingKeys) -> Result<Joined, StoreError> {
         let MissingKeys { keys, clock, residual, .. } = missing;
         let mut joined = Joined::default();
@@ -168,7 +167,7 @@ impl Partition {
     }
 }
 
-/// About what it takes in a message.
+/// Estimates the size of a cell in a message.
 fn size_of_cell((id, cell): &(CellId, CellState)) -> usize {
     64 + id.name.len() + key::size_of(cell)
 }

@@ -16,7 +16,7 @@ use crate::store::Txn;
 /// Which entries of a TTL cell are meant, by their labels.
 type Which<'f> = &'f dyn Fn(&[Label<Actor>]) -> bool;
 
-/// What a key was before a write, once what had expired was removed.
+/// The state of a key before a write, after its expired entries were removed.
 pub(super) struct Before {
     is_present: bool,
     shown_ms: Option<u64>,
@@ -24,7 +24,7 @@ pub(super) struct Before {
     values: Vec<(Dot, Option<u64>)>,
     /// The time of its [`Label::Expired`].
     remembered: Option<Hlc>,
-    /// How many events had been made.
+    /// The number of events minted so far.
     events: usize,
 }
 
@@ -45,7 +45,7 @@ fn names_of((dot, entry): (&Dot, &Entry)) -> impl Iterator<Item = Dot> + use<> {
     std::iter::once(*dot).chain(Label::origin(dot, entry))
 }
 
-/// Is the entry the memory of an expiry? A sweep removes that, not the settling of resets.
+/// Returns whether the entry records an expiry. A sweep removes such an entry; the settling of resets does not.
 pub(super) fn remembers_expiry(dot: &Dot, entry: &Entry) -> bool {
     Label::all(dot, entry).any(|label| matches!(label, Label::Expired(_)))
 }
@@ -149,7 +149,7 @@ impl Partition {
             if sweep != Some(Sweep::AllHeard) && !self.is_alone() {
                 self.replace_ttls(txn, open, &is_memory, Some((Vec::new(), vec![Label::Expired(cutoff)])), writing)?;
             }
-            // Increments that a living value has outlasted their TTL with.
+            // Some increments outlived their TTL together with a surviving value.
             if open.record.value.live.iter().any(|(dot, it)| number::is_increment(dot, it) && it.at < cutoff) {
                 self.keep_key_ttl(txn, open, ttls.shown_ms(&open.record.value.live, now_ms), writing)?;
             }
@@ -229,8 +229,8 @@ impl Partition {
         Before { is_present: open.record.is_present(), shown_ms, values, remembered, events: writing.changes.len() }
     }
 
-    /// Gives a new value the longest TTL of those it has replaced, and all else that a write has made the TTL that the key
-    /// showed. A key that comes or goes has none.
+    /// Updates TTLs after a write. A new value gets the longest TTL of those it replaced, and other new entries get the
+    /// TTL that the key showed. A key that the write created or removed has none.
     pub(super) fn after_write(
         &mut self,
         txn: &mut Txn<'_>,

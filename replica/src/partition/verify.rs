@@ -1,11 +1,10 @@
-//! Verification: sums of everything the partition has, a scrub that reads it all, and what is done about a difference
-//! under equal clocks (2.4 of the design: silent divergence).
+//! Detects and repairs silent divergence: a partition's checksums, the scrub, and the repair of replicas that differ
+//! under equal clocks.
 //!
-//! The sums are kept up with every change, in memory. After a start they are not known until a scrub has read the
-//! partition once; each later scrub finds what has changed behind the store's back. Where two replicas with equal
-//! clocks differ, one of them has lost something, or has failed to remove it. Which one, nobody can tell any more: a
-//! dot both have seen and only one has would be taken for removed by a merge. So what only one has is written anew,
-//! under a dot nobody has seen.
+//! The checksums are kept in memory and updated with every change. After a start they are unknown until the first
+//! scrub; later scrubs find records that changed outside the store. If two replicas with equal clocks differ, one has
+//! lost a value or failed to remove it, and there is no way to tell which. A merge would treat the value as removed, so
+//! it is rewritten under a new dot instead.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
@@ -25,40 +24,40 @@ use crate::partition::{Joined, OpenKey, Partition};
 use crate::record::{self, CellState, KeyHash, KeyRecord};
 use crate::store::Txn;
 
-/// What a key counts beside its bytes when it is read: to look for it costs as much as to read so many. The story: a
-/// budget of bytes alone was ten thousand small keys in one go, and clients waited half a second for each command.
+/// The scrub's fixed charge per key, for the cost of looking it up. With a budget of bytes alone, one step could read
+/// ten thousand small keys and stall clients.
 const KEY_COSTS_BYTES: usize = 1_024;
 
-/// The number of no question.
+/// The ticket that matches no request.
 pub(crate) const NO_QUESTION: Ticket = Ticket(0);
 
-/// The sums of a partition, and what has been verified by them.
+/// The checksums of a partition, and the results of comparing them.
 #[derive(Debug, Default)]
 pub(crate) struct Sums {
     /// Not known before the first scrub.
     tree: Option<HashTree>,
-    /// What the records of keys and cells take, once that is known.
+    /// The size of the key and cell records, once known.
     bytes: u64,
     scrub: Option<Pass>,
-    /// At which clock and sum another replica was found equal.
+    /// The clock and root checksum at which each replica last matched.
     verified: BTreeMap<NodeId, (Context, u64)>,
-    /// In what another replica was found different last.
+    /// The last difference found with each replica.
     suspected: BTreeMap<NodeId, Suspicion>,
-    /// When another replica was asked last, and with which question.
+    /// The time and ticket of the last request to each replica.
     asked: BTreeMap<NodeId, (u64, Ticket)>,
-    /// What a call has changed so far, to be undone if it fails half-way.
+    /// The changes of the current call, to undo if it fails.
     undo: Option<Vec<Replaced>>,
-    /// Has that been done in this event?
+    /// Whether the current event has undone such changes.
     is_undone: bool,
 }
 
-/// How the sums of two replicas differ.
+/// The difference between the checksums of two replicas.
 #[derive(Debug, Default)]
 struct Suspicion {
-    /// Their clock by then.
+    /// Their clock at that time.
     clock: Context,
-    /// By how much the sum of each node of the tree, and how often in a row by just that. What is on its way from one
-    /// to the other makes another difference each time, or none.
+    /// For each tree node, the XOR difference and how many times in a row it was seen. Events in flight cause a
+    /// different one each time, or none.
     nodes: [(u64, u32); FANOUT],
 }
 
@@ -66,41 +65,41 @@ struct Suspicion {
 /// bytes it has grown.
 type Replaced = (Vec<u8>, Vec<u8>, (u64, u64), (bool, bool), i64);
 
-/// A scrub under way: the sums of the keys it has passed.
+/// A scrub in progress, with the checksums of the keys that it has passed.
 #[derive(Debug, Default)]
 struct Pass {
     tree: HashTree,
     /// The path of the last key it has looked at.
     last: Option<Vec<u8>>,
-    /// How many of the keys it has passed are present.
+    /// The number of present keys that it has passed.
     live_keys: u64,
-    /// What they take.
+    /// Their total size.
     bytes: u64,
 }
 
-/// What a step of a scrub has found.
+/// The result of one scrub step.
 #[derive(Debug, Default)]
 pub(crate) struct Scrubbed {
     pub(crate) bytes: usize,
     pub(crate) is_done: bool,
-    /// The sums are known for the first time in this run.
+    /// Whether the checksums are known for the first time since the start.
     pub(crate) is_first: bool,
-    /// What was wrong, in words.
+    /// Descriptions of the damage found.
     pub(crate) damage: Vec<String>,
 }
 
 impl Sums {
-    /// A call begins.
+    /// Starts recording a call's changes.
     pub(super) fn note(&mut self) {
         (self.undo, self.is_undone) = (Some(Vec::new()), false);
     }
 
-    /// It has come to an end.
+    /// Commits the call's changes.
     pub(super) fn settle(&mut self) {
         self.undo = None;
     }
 
-    /// It has failed: everything is as it was.
+    /// Undoes the changes of a failed call.
     pub(super) fn undo(&mut self) {
         let undo = self.undo.take().unwrap_or_default();
         self.is_undone = !undo.is_empty();
@@ -109,15 +108,14 @@ impl Sums {
         }
     }
 
-    /// After an event that failed half-way they may have what did not come to be - unless that has been undone; the
-    /// next scrub finds out.
+    /// Discards the checksums after a failed event, unless its changes were undone. The next scrub recomputes them.
     pub(super) fn forget(&mut self) {
         if !std::mem::take(&mut self.is_undone) {
             *self = Self::default();
         }
     }
 
-    /// A key has changed: its digest, whether it is present, and what it takes.
+    /// Records a change in a key's digest, presence and size.
     pub(crate) fn replace(&mut self, path: &[u8], key: &[u8], digests: (u64, u64), present: (bool, bool), grown: i64) {
         if let Some(undo) = &mut self.undo {
             undo.push((path.to_vec(), key.to_vec(), digests, present, grown));
@@ -140,17 +138,17 @@ impl Sums {
 }
 
 impl Partition {
-    /// The sums, unless it is being filled or they are not known yet.
+    /// Returns the checksums, unless they are unknown or the partition is bootstrapping.
     pub(crate) fn tree(&self) -> Option<&HashTree> {
         self.sums.tree.as_ref().filter(|_| self.inbound.is_none() && !self.incomplete)
     }
 
-    /// What its records of keys and cells take, in bytes, if a scrub has read them all in this run.
+    /// Returns the size of the key and cell records, if a scrub has read them all since the start.
     pub(crate) fn bytes(&self) -> Option<u64> {
         self.sums.tree.as_ref().map(|_| self.sums.bytes)
     }
 
-    /// Reads on for about so many bytes, from where the last step ended.
+    /// Continues the scrub for about `budget_bytes`.
     pub(crate) fn scrub(&mut self, txn: &mut Txn<'_>, budget_bytes: usize) -> Result<Scrubbed, StoreError> {
         let mut found = Scrubbed::default();
         let (prefix, mut paths) = (record::keys(self.id), Vec::new());
@@ -177,7 +175,7 @@ impl Partition {
             found.is_first = self.sums.tree.is_none();
             let Pass { tree, live_keys, bytes, .. } = self.sums.scrub.take().unwrap_or_default();
             if self.sums.tree.as_ref().is_some_and(|known| *known != tree) {
-                found.damage.push("records have changed or vanished behind the store's back".to_owned());
+                found.damage.push("stored records no longer match their checksums".to_owned());
             }
             (self.sums.tree, self.sums.bytes) = (Some(tree), bytes);
             self.dirty |= self.meta.live_keys != live_keys;
@@ -186,7 +184,7 @@ impl Partition {
         Ok(found)
     }
 
-    /// Looks at one key.
+    /// Scrubs one key.
     fn pass(&mut self, txn: &mut Txn<'_>, path: Vec<u8>, found: &mut Scrubbed) -> Result<(), StoreError> {
         let key = record::key_in(&path)?.to_vec();
         let (digest, is_present, bytes) = self.scrub_key(txn, &path, &key, found)?;
@@ -199,7 +197,7 @@ impl Partition {
         Ok(())
     }
 
-    /// Looks at the keys between the last one and `upto` that have cells, and have lost their own record.
+    /// Scrubs the keys between the last one and `upto` that have cells but have lost their key record.
     fn adopt_orphans(
         &mut self,
         txn: &mut Txn<'_>,
@@ -221,13 +219,12 @@ impl Partition {
             if upto.is_some_and(|upto| path.as_slice() >= upto) {
                 return Ok(());
             }
-            found.damage.push(format!("the record of key {:?} is lost here", String::from_utf8_lossy(&key)));
+            found.damage.push(format!("the record of key {:?} is missing", String::from_utf8_lossy(&key)));
             self.pass(txn, path, found)?;
         }
     }
 
-    /// Reads a key and all its cells; sets right what its record says of them. Gives the digest of what is there,
-    /// whether the key is present, and what its records take.
+    /// Reads a key and all its cells, and corrects its record. Returns its digest, whether it is present, and its size.
     fn scrub_key(
         &mut self,
         txn: &mut Txn<'_>,
@@ -236,13 +233,12 @@ impl Partition {
         found: &mut Scrubbed,
     ) -> Result<(u64, bool, u64), StoreError> {
         let name = || String::from_utf8_lossy(key).into_owned();
-        // What does not decode stays as it is until it is written anew: as long as it cannot be read, nobody takes it
-        // for removed.
+        // Leave an undecodable record in place until it is rewritten, so that it is not mistaken for a removal.
         let stored = txn.get(path)?;
         let mut bytes = stored.as_ref().map_or(0, |record| (path.len() + record.len()) as u64);
         let stored = stored.map(|bytes| key::unpack(&bytes, &self.names));
         if let Some(Err(why)) = stored {
-            found.damage.push(format!("the record of key {:?} is lost here ({why})", name()));
+            found.damage.push(format!("the record of key {:?} is unreadable ({why})", name()));
             self.unreadable.insert(path.to_vec());
             return Ok((0, true, 0));
         }
@@ -253,7 +249,7 @@ impl Partition {
         let decodes = broken.is_empty();
         for (path, why) in broken {
             self.unreadable.insert(path);
-            found.damage.push(format!("a cell of key {:?} is lost here ({why})", name()));
+            found.damage.push(format!("a cell of key {:?} is unreadable ({why})", name()));
         }
         let KeyRecord { counts, has_deadline, cells, .. } = actual;
         let digest = actual.digest ^ place::of_cell(&CellId::value(), &open.record.value.live);
@@ -264,7 +260,7 @@ impl Partition {
         if !is_right {
             self.orders.get_mut().forget(key);
             if decodes {
-                found.damage.push(format!("cells of key {:?} are not what its record says", name()));
+                found.damage.push(format!("the cells of key {:?} do not match its record", name()));
             }
             let record = &mut open.record;
             (record.counts, record.has_deadline, record.cells, record.digest) = (counts, has_deadline, cells, digest);
@@ -273,7 +269,7 @@ impl Partition {
         Ok((digest, is_present, bytes))
     }
 
-    /// Is it time to compare sums with another replica, with which this one has been found equal so far?
+    /// Returns the root checksum if a comparison with this replica is due, and records the request.
     pub(crate) fn should_verify(&mut self, with: NodeId, now_ms: u64, every_ms: u64, ticket: Ticket) -> Option<u64> {
         let root = self.tree()?.root();
         let known = self.sums.verified.get(&with);
@@ -286,7 +282,7 @@ impl Partition {
         Some(root)
     }
 
-    /// Another replica has the same sums; an answer to an earlier question says nothing of now.
+    /// Records that a replica has the same checksums. Answers to earlier requests are ignored.
     pub(crate) fn is_verified(&mut self, with: NodeId, root: u64, ticket: Ticket) {
         let is_last = self.sums.asked.get(&with).is_some_and(|(_, asked)| *asked == ticket);
         if is_last && self.tree().is_some_and(|tree| tree.root() == root) {
@@ -295,7 +291,7 @@ impl Partition {
         }
     }
 
-    /// Another replica asks, with this sum under the same clock: notes it if it is the own one. Gives the own sums.
+    /// Handles a replica's root checksum under the same clock: records a match, and returns the local tree.
     pub(crate) fn agrees(&mut self, with: NodeId, root: u64) -> Option<&HashTree> {
         if self.tree().is_some_and(|tree| tree.root() == root) {
             self.sums.verified.insert(with, (self.meta.clock.clone(), root));
@@ -303,20 +299,20 @@ impl Partition {
         self.tree()
     }
 
-    /// Is another replica known to have the same as this one has now? While a scrub goes on, the sums are those from before
-    /// the damage that it has found.
+    /// Returns whether another replica is known to match the current state. Always false during a scrub, when the
+    /// checksums predate the damage that it has found.
     pub(crate) fn agrees_with_any(&self) -> bool {
         let Some(root) = self.tree().map(HashTree::root).filter(|_| self.sums.scrub.is_none()) else { return false };
         self.sums.verified.values().any(|(clock, sum)| *clock == self.meta.clock && *sum == root)
     }
 
-    /// Another replica says that its sums have changed under the same clock.
+    /// Forgets the last comparison with a replica, whose checksums may have changed under the same clock.
     pub(crate) fn is_in_doubt(&mut self, with: NodeId) {
         self.sums.verified.remove(&with);
         self.sums.asked.remove(&with);
     }
 
-    /// Another replica has these sums under this clock. Each question counts once.
+    /// Records a replica's differing checksums under the current clock. Each request counts once.
     pub(crate) fn suspect(&mut self, with: NodeId, theirs: &[u64], ticket: Ticket) {
         match self.sums.asked.get_mut(&with) {
             Some((_, asked)) if *asked == ticket && ticket != NO_QUESTION => *asked = NO_QUESTION,
@@ -332,8 +328,7 @@ impl Partition {
         }
     }
 
-    /// The nodes of the tree in which another replica has been different so often in a row, as seen under the clock of
-    /// now.
+    /// Returns the tree nodes in which a replica has differed `so_often` times in a row, last under the current clock.
     pub(crate) fn suspected(&self, with: NodeId, so_often: u32) -> Vec<usize> {
         let suspicion = self.sums.suspected.get(&with).filter(|suspicion| suspicion.clock == self.meta.clock);
         let nodes = suspicion.iter().flat_map(|suspicion| suspicion.nodes.iter().enumerate());
@@ -352,7 +347,7 @@ impl Partition {
             if leaf + 1 < LEAVES && record::hash_in(path).0 >= end {
                 return ControlFlow::Break(());
             }
-            // One that does not decode is as good as absent: the other replica's is put in its place.
+            // An undecodable record counts as absent, so that the other replica's replaces it.
             match (record::key_in(path), key::unpack(bytes, &self.names)) {
                 (Ok(key), Ok(record)) if record.digest != 0 => drop(digests.insert(key.to_vec(), record.digest)),
                 (Ok(_), _) => {}
@@ -373,12 +368,12 @@ impl Partition {
         Ok(KeyState { key: ByteString(key.to_vec()), residual, cells, whole: true, events: Vec::new() })
     }
 
-    /// Makes this replica and one with the same clock agree on a key again: what one of them has and the other has seen
-    /// is written anew, then the rest is joined. Gives the events to send to all.
+    /// Reconciles a key with a replica that has the same clock. Rewrites the values that one has and the other has only
+    /// seen, then merges the rest. Returns the events to send to all replicas.
     pub(crate) fn heal(&mut self, txn: &mut Txn<'_>, theirs: &KeyState) -> Result<(Vec<Change>, Joined), StoreError> {
         let (key, mut changes, nothing) = (theirs.key.0.clone(), Vec::new(), Cell::new());
         self.orders.get_mut().forget(&key);
-        // What they have seen; nothing of what is written here now.
+        // Their clock, which excludes the events minted below.
         let clock = self.meta.clock.clone();
         let mut open = self.open_lossy(txn, &key)?;
         let theirs_by_id: BTreeMap<&CellId, &CellState> = theirs.cells.iter().map(|(id, state)| (id, state)).collect();
@@ -401,9 +396,9 @@ impl Partition {
         Ok((changes, joined))
     }
 
-    /// The live dots of a cell that one side has and the other has not, though both clocks count them. What no clock
-    /// counts was joined by readers, and its event may be lost: what is there comes here with the rest, and what is here
-    /// has to go there, unless it was `replaced` there.
+    /// Returns the dots that are in both clocks but live on one side only. A dot in neither clock came from read
+    /// repair, and its event may be lost. The merge brings such a dot here; a local one is returned too, unless it was
+    /// `replaced` there.
     fn torn(&self, own: &Cell, theirs: &Cell, replaced: impl Fn(&Dot) -> bool) -> Vec<(Dot, Entry)> {
         let is_counted = |dot: &Dot| self.meta.clock.contains(dot);
         let lost_here = theirs.iter().filter(|(dot, _)| own.get(dot).is_none() && is_counted(dot));
@@ -413,8 +408,8 @@ impl Partition {
         torn.map(|(dot, entry)| (*dot, entry.clone())).collect()
     }
 
-    /// The same under a new dot. Increments are reset and become this node's own, so that nothing counts twice should
-    /// their author go on meanwhile.
+    /// Rewrites an entry under a new dot. Increments are reset and become this node's own, so that nothing counts twice
+    /// if their author continues meanwhile.
     fn rewrite(
         &mut self,
         txn: &mut Txn<'_>,

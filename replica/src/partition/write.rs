@@ -1,4 +1,5 @@
-//! Operations: which dots to replace, which to add. Everything else about a type is in how it is read.
+//! Executes writes: chooses the dots to replace and mints new ones. The rest of a type's behaviour is in how it is
+//! read.
 
 use crdt::rules::{Label, number};
 use crdt::{Content, Hlc, Tallies, reading};
@@ -16,7 +17,7 @@ use crate::partition::{Keys, OpenCell, OpenKey, Partition};
 use crate::record::value_bytes;
 use crate::store::Txn;
 
-/// What a write puts in the place of what it has seen.
+/// The content that a write puts in place of the dots it has seen.
 pub(super) enum Put<'a> {
     Value(&'a [u8]),
     Member,
@@ -25,18 +26,18 @@ pub(super) enum Put<'a> {
     Expired,
 }
 
-/// When something is written.
+/// The time and circumstances of a write.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Moment {
-    /// By the clock that orders writes. It follows those of other nodes, and may be ahead.
+    /// The hybrid clock timestamp that orders writes. It follows other nodes' clocks, and may be ahead.
     pub(crate) at: Hlc,
-    /// By this machine's clock, in milliseconds since 1970: what deadlines go by, here as where they are read.
+    /// The local wall-clock time in milliseconds since 1970. Writes and reads both use it for TTLs.
     pub(crate) wall_ms: u64,
-    /// Does the writer lack what the owners have?
+    /// Whether the writer may lack what the owners have.
     pub(crate) is_blind: bool,
-    /// Does every node read TTLs by their labels?
+    /// Whether every node understands TTL labels.
     pub(crate) labels_ttls: bool,
-    /// Is it a sweep? Its [`Write::RemoveKey`] removes only what has expired by `wall_ms`.
+    /// Set for an expiry sweep, whose [`Write::RemoveKey`] removes only what has expired by `wall_ms`.
     pub(crate) sweep: Option<Sweep>,
 }
 
@@ -49,7 +50,7 @@ pub(crate) enum Sweep {
     AfterGrace,
 }
 
-/// A write in the making: what it did so far.
+/// The accumulated effects of a write in progress.
 pub(crate) struct Writing {
     pub(super) moment: Moment,
     pub(crate) changes: Vec<Change>,
@@ -57,7 +58,7 @@ pub(crate) struct Writing {
     pub(super) notes: Notes,
 }
 
-/// A write, when it happens, and who carries out what the application calls.
+/// A write with its time and the application's procedures.
 pub(crate) struct Order<'w> {
     pub(crate) write: &'w Write,
     pub(crate) moment: Moment,
@@ -65,7 +66,7 @@ pub(crate) struct Order<'w> {
 }
 
 impl Partition {
-    /// Carries a write out here and gives the events the other replicas need.
+    /// Executes a write, and returns its result and the events for the other replicas.
     pub(crate) fn write(
         &mut self,
         txn: &mut Txn<'_>,
@@ -111,8 +112,7 @@ impl Partition {
         self.change_key(txn, key, kind_wanted(write), writing, change)
     }
 
-    /// Puts a cell whose name has the dot of this very event in it, so that there can be none of this name: it is not
-    /// looked for.
+    /// Writes a cell whose name contains this event's dot, without looking for an existing one.
     pub(super) fn put_new(
         &mut self,
         txn: &mut Txn<'_>,
@@ -178,7 +178,7 @@ impl Partition {
             return Err(refused);
         }
         if writing.changes.len() == events {
-            // What is stored says all there is to say.
+            // Nothing changed, so nothing is stored.
             return Ok(());
         }
         self.after_write(txn, &mut open, &before, writing)?;
@@ -336,7 +336,7 @@ impl Partition {
         Ok(())
     }
 
-    /// Is this there already, by an event that can stand for another one?
+    /// Returns whether the write can be skipped because an unobserved event already has this content.
     fn stays(&self, cell: &OpenCell, put: &Put<'_>, writing: &mut Writing) -> bool {
         let says = match put {
             Put::Value(bytes) => Content::Value { bytes: bytes.to_vec(), seen: Vec::new() },
@@ -410,7 +410,7 @@ impl Partition {
 
     /// Removes everything in the partition in one event.
     fn clear(&mut self, txn: &mut Txn<'_>, writing: &mut Writing) -> Result<(), StoreError> {
-        // Where nothing ever happened nothing is looked for: as with a page of keys, that may cost much.
+        // Skip the scan of a partition that was never written. As with a page of keys, it can be expensive.
         if self.meta.live_keys == 0 && (self.meta.clock.is_empty() || self.keys(txn)?.is_empty()) {
             return Ok(());
         }
@@ -434,9 +434,9 @@ impl Partition {
         Ok(())
     }
 
-    /// Adds every live dot of the key to `seen`, and gives what a removal has to record of its counters. Residuals are
-    /// not added: that of a key or cell says of any dot that it is gone *there*, and may hold dots of other places
-    /// which nobody here has seen.
+    /// Adds every live dot of the key to `seen`, and returns the counter resets that a removal must record. Residuals
+    /// are not added: they apply only to their own key or cell, and may contain dots of other places that this node has
+    /// not seen.
     fn see_cells(
         &self,
         txn: &Txn<'_>,
@@ -469,8 +469,8 @@ impl Partition {
         Ok(())
     }
 
-    /// What the new dot says, with the marks it must keep of the counter runs it replaces: those a live tally
-    /// still needs, and those an event not yet known everywhere might.
+    /// Builds the content of the new dot. It keeps the marks of replaced counter runs that a live tally still needs, or
+    /// that an event not yet known everywhere might need.
     fn content(&self, cell: &OpenCell, seen: &Context, put: &Put<'_>, noted: &[Seen]) -> Option<Content<Actor>> {
         let mut marks = Vec::new();
         let is_of_counters = |content: &Content<Actor>| {
@@ -547,7 +547,7 @@ impl Partition {
     }
 }
 
-/// What a key must be for a write, if there is one.
+/// Returns the type that an existing key must have for this write.
 fn kind_wanted(write: &Write) -> Option<CellKind> {
     match write {
         Write::Put(kind, _) | Write::Remove(kind, _) => Some(*kind),
@@ -577,12 +577,12 @@ impl Writing {
         self.moment.wall_ms
     }
 
-    /// Another write of the same call, which is taken in only if it is carried out.
+    /// Starts another write of the same call, to be added only if it succeeds.
     pub(super) fn another(&self) -> Self {
         Self { notes: self.notes.alike(), ..Self::new(self.moment) }
     }
 
-    /// Takes in another write of the same call.
+    /// Adds another write of the same call.
     pub(super) fn add(&mut self, other: Writing) {
         self.written.changed += other.written.changed;
         self.written.own.context.union(&other.written.own.context);
@@ -608,7 +608,7 @@ impl Writing {
             self.written.own.seen.extend(view.reset());
         }
         if self.changes.is_empty() {
-            // Most writes are one event, and room for four is beyond what allocators have at hand.
+            // Most writes are one event, and the default capacity of four exceeds the allocator's fast size classes.
             self.changes.reserve_exact(1);
         }
         self.changes.push(change);

@@ -1,11 +1,10 @@
-//! Events that nobody has heard of: writing what is there already need not be another.
+//! Skips a write that repeats an event whose dot no client has observed.
 //!
-//! A second add of a member is an event of its own for one reason: a removal by somebody who has seen only the first
-//! must leave the member there. While this node is alone, whoever could have seen the first was answered by it. If
-//! nobody was shown any event since the first was minted, no removal can tell the two apart, and the first stands for
-//! both. (Redis writes nothing either.)
+//! Adding a member again needs a new event for one reason: a removal that has seen only the first add must leave the
+//! member. On a lone node, only its own clients can have seen the first. If none was shown any event since it was
+//! minted, no removal can tell the two adds apart, and the first stands for both. Redis writes nothing either.
 //!
-//! Of events of earlier runs nobody knows who has seen them, and what was minted while others were there they have.
+//! Events of earlier incarnations, and those minted while there were other nodes, count as observed.
 
 use std::cell::Cell;
 
@@ -14,7 +13,7 @@ use crdt::Content;
 use crate::id::Dot;
 use crate::partition::{OpenCell, Partition};
 
-/// Up to which event of this run somebody may have been shown some.
+/// The highest counter of this incarnation that a client or peer may have observed.
 #[derive(Debug, Default)]
 pub(super) struct Shown(Cell<u64>);
 
@@ -25,12 +24,12 @@ impl Shown {
 }
 
 impl Partition {
-    /// Somebody is shown events: all there are, for what is known here.
+    /// Marks all events minted so far as observed.
     pub(crate) fn show(&self) {
         self.shown.0.set(self.minted());
     }
 
-    /// While this runs every event may be seen as soon as it is minted.
+    /// Runs `work` with every event treated as observed as soon as it is minted.
     pub(crate) fn show_all_within<R>(&mut self, work: impl FnOnce(&mut Self) -> R) -> R {
         self.shown.0.set(u64::MAX);
         let done = work(self);
@@ -38,7 +37,7 @@ impl Partition {
         done
     }
 
-    /// The one event by which the cell says just this, if nobody has heard of it.
+    /// Returns the cell's only dot, if it has exactly this content and is unobserved.
     pub(super) fn unshown(&self, cell: &OpenCell, says: &Content<crate::id::Actor>) -> Option<Dot> {
         let mut live = cell.state.live.iter();
         let (dot, entry) = live.next().filter(|_| self.is_alone())?;

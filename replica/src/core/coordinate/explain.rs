@@ -1,4 +1,4 @@
-//! Where each owner, and each that stands in for one, stands on a key.
+//! Explain requests: collect the state of a key from each owner and stand-in.
 
 use std::collections::BTreeMap;
 
@@ -10,9 +10,9 @@ use crate::message::{Message, Ticket};
 use crate::operation::{ByteString, Failure, OwnerReport};
 use crate::quorum::{AckLevel, Part};
 
-/// How long an explanation waits for a node.
+/// The longest time that an explain request waits for a node.
 const EXPLAIN_MS: u64 = 500;
-/// The same, if it is to have all on disk: those that write once a second need so long.
+/// The longer wait for reports of durable state, since a node may flush only once a second.
 const STORED_MS: u64 = 1_500;
 
 impl Core {
@@ -24,7 +24,7 @@ impl Core {
         };
         let Some(view) = self.view.clone() else { return };
         let mut order: Vec<(NodeId, Part)> = view.replicas(partition).all().map(|node| (node, Part::Owner)).collect();
-        // Those that would stand in now, and those that have and still hold something.
+        // Add the current stand-ins, and earlier ones that still hold data.
         let slot = self.partitions[usize::from(partition.number())].as_ref();
         let visitors = slot.into_iter().flat_map(|slot| slot.visitors());
         for node in view.stand_ins(partition).into_iter().chain(visitors).chain([self.me.node]) {

@@ -1,9 +1,9 @@
-//! Whom a read asks: as many as must answer, and the others once those take longer than reads mostly do.
+//! Hedged reads: a read asks only as many nodes as its quorum needs, and the others if those are slow.
 //!
-//! "The Tail at Scale" (Dean and Barroso 2013), hedged requests: after the 95th percentile of the time that reads take,
-//! a read asks everybody else as well, which costs a twentieth more and takes off the tail. Here no more than a
-//! twentieth of the reads may, so that a cluster that is slow as a whole is not asked for more; one that has waited for
-//! [`AT_LAST_MS`] always does. A node that kept a read waiting is asked last until it is heard again.
+//! After the p95 read latency, a read asks all remaining nodes, which costs 5% more and cuts the tail ("The Tail at
+//! Scale", Dean and Barroso 2013). At most 5% of reads may hedge, so that a cluster that is slow as a whole gets no
+//! extra load. A read that has waited a further [`AT_LAST_MS`] always hedges. A node that delayed a read is asked last
+//! until it is heard from again.
 
 use std::collections::{BTreeSet, VecDeque};
 
@@ -14,39 +14,39 @@ use crate::message::{Message, Ticket};
 use crate::operation::{ByteString, Operation};
 use crate::quorum::{AckLevel, Holder, Part, Receipt, Verdict};
 
-/// The least time a read waits before it asks others.
+/// The shortest delay before a read hedges.
 const LEAST_US: u64 = 2_000;
-/// The most.
+/// The longest delay before a read hedges.
 const MOST_US: u64 = 500_000;
-/// After how long more a read asks others though too many have.
+/// The extra delay after which a read hedges even if the budget is spent.
 const AT_LAST_MS: u64 = 100;
-/// One read in so many may ask others.
+/// One read in this many may hedge.
 const ONE_IN: u32 = 20;
-/// How many may do so at once, after a time in which none did.
+/// The most hedges that the budget can accumulate.
 const BURST: u32 = 50;
 
-/// Reads that have not asked everybody.
+/// Timers for reads that have not asked every candidate.
 #[derive(Debug)]
 pub(in crate::core) struct Hedges {
-    /// When each does, if it is still waiting then.
+    /// The time at which each read hedges if it is still waiting.
     due: VecDeque<(u64, Ticket)>,
-    /// The same for those that would have been too many.
+    /// Reads whose hedge was postponed because the budget was spent.
     at_last: VecDeque<(u64, Ticket)>,
-    /// Who kept a read waiting and has said nothing since.
+    /// Nodes that delayed a read and have been silent since.
     late: BTreeSet<NodeId>,
-    /// About the 95th percentile of the time until a read has its answers.
+    /// An estimate of the p95 read latency.
     wait_us: u64,
-    /// So many may ask others, times [`ONE_IN`].
+    /// The number of hedges allowed, times [`ONE_IN`].
     budget: u32,
     count: HedgeCount,
 }
 
-/// How many reads have asked others than were needed.
+/// Counts of hedged reads.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct HedgeCount {
-    /// Those that could.
+    /// Reads that could have been hedged.
     pub reads: u64,
-    /// Those that did, as the first were late.
+    /// Reads that asked further nodes because the first ones were slow.
     pub hedged: u64,
 }
 
@@ -71,8 +71,7 @@ impl Hedges {
         self.due.push_back((now_ms + self.wait_us.div_ceil(1_000), ticket));
     }
 
-    /// A read has been answered after this time: one slow one outweighs 19 fast ones, so the bound settles where a
-    /// twentieth are slow.
+    /// Updates the estimate with a read's latency. One slow read outweighs 19 fast ones, so it converges on the p95.
     pub(super) fn learn(&mut self, took_ms: u64) {
         let step_us = self.wait_us / 512 + 1;
         let was_slow = took_ms * 1_000 > self.wait_us;
@@ -80,7 +79,7 @@ impl Hedges {
         self.wait_us = self.wait_us.clamp(LEAST_US, MOST_US);
     }
 
-    /// Does this node keep others waiting?
+    /// Returns whether the node delayed a read and has been silent since.
     pub(super) fn is_late(&self, node: NodeId) -> bool {
         self.late.contains(&node)
     }
@@ -99,13 +98,13 @@ impl Hedges {
         std::mem::take(&mut self.count)
     }
 
-    /// When there is something to do next.
+    /// Returns when the next hedge is due.
     pub(in crate::core) fn next_ms(&self) -> Option<u64> {
         let first = |queue: &VecDeque<(u64, Ticket)>| queue.front().map(|(due_ms, _)| *due_ms);
         first(&self.due).into_iter().chain(first(&self.at_last)).min()
     }
 
-    /// A read whose time has come.
+    /// Takes a read that is due to hedge.
     fn take(&mut self, now_ms: u64, is_waiting: impl Fn(Ticket) -> bool) -> Option<Ticket> {
         let next = |queue: &mut VecDeque<(u64, Ticket)>| {
             let is_due = queue.front().is_some_and(|(due_ms, _)| *due_ms <= now_ms);
@@ -131,7 +130,7 @@ impl Hedges {
 }
 
 impl Core {
-    /// Asks as many as must answer, the best first, and all that stand in for others; the rest wait.
+    /// Asks as many owners as the quorum needs, slow ones last, and all stand-ins.
     pub(super) fn ask_enough(&mut self, step: &mut Step<'_>, task: Task, ticket: Ticket) {
         let Some(view) = self.view.clone() else { return };
         let (partition, me) = (task.partition, self.me.node);
@@ -163,7 +162,7 @@ impl Core {
         }
     }
 
-    /// Asks everybody who has not been asked, those among them who have come since.
+    /// Asks every candidate that has not been asked, including new ones.
     pub(super) fn ask_the_rest(&mut self, step: &mut Step<'_>, ticket: Ticket) {
         let Some(pending) = self.pending.get(&ticket) else { return };
         let mut rest = self.candidates(pending.partition);
@@ -185,7 +184,7 @@ impl Core {
         }
     }
 
-    /// Reads that have waited long enough ask everybody.
+    /// Hedges the reads that are due.
     pub(in crate::core) fn hedge(&mut self, step: &mut Step<'_>) {
         let pending = &self.pending;
         let may_ask_more = |ticket: Ticket| match pending.get(&ticket).map(|pending| &pending.what) {

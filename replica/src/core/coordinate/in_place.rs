@@ -1,15 +1,14 @@
-//! Reads that the node that was asked carries out itself, in place of the one that coordinates their key and keeps others
-//! waiting; and writes whose coordinator has left the picture, and may still answer.
+//! Keeps pipelined commands in order when a read bypasses a slow coordinator, or the coordinator changes.
 //!
-//! A client's pipelined commands take effect in their order all the same. A read stays behind the writes that were passed
-//! on before it, to the one that keeps them waiting. And the commands that come behind such a read wait here until it is
-//! answered: the other owners it asks might have a later write by then, and tell of it.
+//! The node that received a read may execute it in place of a slow coordinator, but not ahead of writes that it
+//! forwarded earlier. Later commands wait here until that read is answered, or the owners it asks could return a later
+//! write.
 //!
-//! A node that is asked to end still answers what it was passed on before it said so. Where a write is among that which may
-//! not go to a second node, everything else that was passed on for its partition waits for those answers as well, and what
-//! comes behind waits here: who coordinates now may not know of the write yet. A node that was killed says nothing, and
-//! after [`LAST_WORDS_MS`] all goes on without it; earlier where all may be repeated (`repeat.rs`). Likewise, when a new picture
-//! leads another way to a partition, nothing takes it before the reads and writes on the old one are answered.
+//! A node that is shutting down still answers the requests forwarded to it before it said so. If one of them is a write
+//! that cannot be retried, the partition's other forwarded requests wait for those answers too, and later ones wait
+//! here: the new coordinator may not know the write yet. A killed node sends nothing, so the wait ends after
+//! [`LAST_WORDS_MS`], or earlier if everything can be retried (`retry.rs`). Likewise, when a new view changes the route
+//! to a partition, requests wait until the reads and writes on the old route are answered.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -22,30 +21,31 @@ use crate::message::Ticket;
 use crate::operation::{Operation, Request};
 use crate::quorum::Part;
 
-/// Among how many requests under way it is looked for a write.
+/// The most pending requests that are searched for a forwarded write.
 const LOOKED_THROUGH: usize = 512;
 
-/// Reads of a partition that wait for other owners, and what has come behind them.
+/// A partition's reads that wait for other owners, and the requests queued behind them.
 #[derive(Debug, Default)]
 pub(in crate::core) struct InPlace {
     reads: Vec<Ticket>,
-    /// What a node that is not asked any more may still answer, and until when that is waited for.
+    /// Requests on an old route that may still be answered, and until when to wait for each.
     last_words: Vec<(Ticket, u64)>,
     behind: Vec<Parked>,
 }
 
 impl Core {
-    /// Does this node have all that it needs to carry out reads of the partition?
+    /// Returns whether this node is an owner with a readable copy of the partition.
     pub(super) fn may_read(&self, partition: PartitionId) -> bool {
         self.part_of(self.me.node, partition) == Part::Owner && self.can_be_read(partition)
     }
 
-    /// May it carry them out in place of another? One that is no replica asks the owners for all.
+    /// Returns whether this node may coordinate reads in place of another. A non-replica gets everything from the
+    /// owners.
     pub(super) fn may_read_in_place(&self, partition: PartitionId) -> bool {
         self.may_read(partition) || !self.is_replica(partition)
     }
 
-    /// Is this a read that this node carries out, as the one that would keeps others waiting?
+    /// Returns whether this node executes a read itself because the coordinator is slow.
     pub(super) fn reads_in_place_of(&self, coordinator: NodeId, request: &Request) -> bool {
         matches!(request.operation, Operation::Read(_))
             && self.hedges.is_late(coordinator)
@@ -54,12 +54,12 @@ impl Core {
             && !self.awaits_write(request.partition)
     }
 
-    /// Was a write to the partition passed on of which nothing has come yet, neither an answer nor its events?
+    /// Returns whether a forwarded write to the partition has produced neither an answer nor a delta yet.
     fn awaits_write(&self, partition: PartitionId) -> bool {
         let is_one = |pending: &Pending| {
             pending.partition == partition && matches!(pending.what, Awaited::Forwarded { read: None, .. })
         };
-        // Too many to look through each time: perhaps.
+        // With too many to search, assume that there is one.
         self.pending.len() > LOOKED_THROUGH || self.pending.values().any(is_one)
     }
 
@@ -71,7 +71,7 @@ impl Core {
         }
     }
 
-    /// Carries out a read that somebody else was to, if it can be.
+    /// Executes a forwarded read locally, if that preserves the order of commands.
     pub(super) fn read_instead(&mut self, step: &mut Step<'_>, ticket: Ticket) {
         let Some(Pending { partition, what: Awaited::Forwarded { to, read: Some(request), .. }, .. }) =
             self.pending.get(&ticket)
@@ -79,7 +79,7 @@ impl Core {
             return;
         };
         let (to, partition) = (*to, *partition);
-        // Nor must it see a write that came after it.
+        // The read must not see a later write either.
         let is_last = self.last_write_passed_on[usize::from(partition.number())] < ticket;
         let may =
             is_last && self.may_read_in_place(partition) && !self.is_behind(request) && !self.awaits_write(partition);
@@ -93,7 +93,7 @@ impl Core {
         }
     }
 
-    /// Where a client's write was passed on to a node that has left the picture, and may not be repeated.
+    /// Returns the partitions in which a client's non-retryable write was forwarded to a node that is now unreachable.
     pub(super) fn partitions_in_doubt(&self) -> BTreeSet<PartitionId> {
         let has_gone = |to: &NodeId| self.view.as_ref().is_some_and(|view| !view.alive.contains(to));
         let writes = self.pending.values().filter(|pending| {
@@ -104,8 +104,8 @@ impl Core {
         writes.map(|pending| pending.partition).collect()
     }
 
-    /// Has what was passed on to nodes that have left the picture wait for their last words, where a write of a client is
-    /// among it that may not be repeated, or where something waits behind it already.
+    /// Starts waiting for final answers from unreachable nodes, in partitions that have a non-retryable client write
+    /// among those requests or are already waiting.
     pub(super) fn await_last_words(&mut self, step: &Step<'_>) {
         let Some(view) = &self.view else { return };
         let awaited = self.in_place.iter().filter(|(_, in_place)| !in_place.last_words.is_empty());
@@ -123,7 +123,7 @@ impl Core {
         }
     }
 
-    /// Has what comes next wait for the reads and writes that were passed on to another node than they would be now.
+    /// Makes later requests wait for reads and writes that were forwarded along a route that has changed.
     pub(in crate::core) fn await_old_ways(&mut self, step: &Step<'_>, before: &View, view: &View) {
         for (ticket, Pending { partition, what, .. }) in &self.pending {
             let Awaited::Forwarded { to, read, .. } = what else { continue };
@@ -135,15 +135,14 @@ impl Core {
         }
     }
 
-    /// What came before everything that waits here is carried out before it.
+    /// Queues earlier requests ahead of everything that waits here.
     pub(super) fn go_before_what_waits(&mut self, earlier: BTreeMap<PartitionId, Vec<Parked>>) {
         for (partition, earlier) in earlier {
             self.in_place.entry(partition).or_default().behind.splice(0..0, earlier);
         }
     }
 
-    /// Keeps a request that must not be seen by the reads before it, or is itself behind such a one; gives it back if it
-    /// is neither.
+    /// Queues a request that earlier reads must not see, or that follows a queued one. Otherwise returns it.
     pub(super) fn keep_behind_reads(&mut self, step: &Step<'_>, origin: Origin, request: Request) -> Option<Request> {
         let deadline_ms = step.now.mono_ms.saturating_add(self.timeout_ms(&request));
         let Some(in_place) = self.in_place.get_mut(&request.partition) else { return Some(request) };
@@ -159,7 +158,7 @@ impl Core {
         None
     }
 
-    /// Goes on with what came behind reads that are answered by now; some has waited too long.
+    /// Dispatches queued requests whose predecessors are answered, and fails those that have timed out.
     pub(in crate::core) fn go_on_behind_reads(&mut self, step: &mut Step<'_>) {
         let (mut free, mut late, now_ms) = (Vec::new(), Vec::new(), step.now.mono_ms);
         self.in_place.retain(|_, in_place| {
@@ -167,7 +166,7 @@ impl Core {
             in_place.reads.retain(|ticket| self.pending.contains_key(ticket));
             in_place.last_words.retain(|(ticket, until_ms)| {
                 match self.pending.get(ticket).map(|pending| &pending.what) {
-                    // It is given up at a tick, and what may be repeated then comes first.
+                    // It times out at a tick, and its retry then goes first.
                     Some(Awaited::Forwarded { .. }) => true,
                     // It waits for the other owners by now.
                     Some(_) => *until_ms > now_ms,

@@ -1,5 +1,5 @@
-//! Coordinating reads: enough nodes are asked, what they have is joined, and whoever lacked something fetches it (read
-//! repair). They are told a digest of what this node has, and answer in full only if they have something else.
+//! Read coordination: asks a quorum, merges the answers, and starts read repair. The other nodes receive a digest of
+//! this node's state, and answer in full only if theirs differs.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -27,26 +27,26 @@ use crate::store::{Edits, Store, Txn};
 pub(super) struct Reading {
     pub(super) key: Vec<u8>,
     pub(super) read: Read,
-    /// What this node alone would answer, as of the arrival of the read; without its cells if there is a view of them.
+    /// The local result when the read arrived, without its cells if `view` has them.
     found: Found,
-    /// Its clock by then, how many events it had minted, and whether it had cells ahead of the clock.
+    /// The clock at that time, the number of events minted, and whether cells were ahead of the clock.
     clock: Context,
     minted: u64,
     is_ahead: bool,
     pub(super) own_digest: u64,
     differing: BTreeMap<NodeId, u64>,
-    /// What this node has, if that is a cell or a few; and what is known together, once somebody differs.
+    /// The local state if the read names its cells; the merged state once a node differs.
     view: Option<Box<KeyView>>,
-    /// Who was asked.
+    /// The nodes that were asked.
     pub(super) asked: Vec<NodeId>,
-    /// Could others be, if these take long?
+    /// Whether there are further nodes to hedge to.
     pub(super) may_ask_more: bool,
     started_ms: u64,
 }
 
 impl Core {
-    /// The answer to a read for which nobody else is asked, this node being the only owner, and nothing is waited for.
-    /// Nothing where that is not so: then it is an [`Event::Client`](crate::Event::Client) like any other.
+    /// Answers a read at once if this node is the only owner and there is nothing to wait for. Otherwise returns
+    /// `None`, and the caller submits the request as an [`Event::Client`](crate::Event::Client).
     #[must_use]
     pub fn read_alone(&self, now: Now, request: &Request, store: &dyn Store) -> Option<Answer> {
         let Operation::Read(read) = &request.operation else { return None };
@@ -70,8 +70,10 @@ impl Core {
         })
     }
 
+    /// Reads locally, and asks other nodes if the quorum needs them.
+    ///
     /// # Errors
-    /// Why it cannot be, and what was asked for.
+    /// The failure, with the key and the read so that the caller can forward them.
     pub(super) fn coordinate_read(
         &mut self,
         step: &mut Step<'_>,
@@ -102,7 +104,7 @@ impl Core {
         }
         let looking = self.looking(step, &read);
         let looked = self.on_partition(step, partition, |p, txn| {
-            // Of a whole key, a merge takes what is there by then.
+            // For a whole key, a later merge uses the state at that time.
             let (mut found, digest, view) = p.look(txn, &key, &read, now_ms)?;
             // Whether a stand-in holds all of a string shows in its cell.
             let is_summary = matches!(read, Read::Summary | Read::Call(_));
@@ -116,7 +118,7 @@ impl Core {
             Ok(looked) => looked,
             Err(failure) => return Err(Box::new((failure, key, read))),
         };
-        // What one that stands in has not says nothing; nor does what it has, as long as an owner answers.
+        // A stand-in counts only if it has data and no owner is reachable.
         let sees_owner = self.view.as_ref().is_some_and(|view| view.coordinator(partition).is_some());
         let counts = if owns { self.can_be_read(partition) } else { own_digest != 0 && !sees_owner };
         let found = Found { seen: self.seen(partition, keeps_session), ..found };
@@ -151,7 +153,7 @@ impl Core {
         Ok(())
     }
 
-    /// This node and the one that has passed the read on, if both have the same and need ask nobody else.
+    /// Returns a receipt for this node and the forwarding one, if they agree and form a quorum.
     fn agreed(&mut self, step: &mut Step<'_>, task: Task, own: Holder, (key, read): (&[u8], &Read)) -> Option<Receipt> {
         let Some((other, Share::Looked(digest))) = task.shared.filter(|_| !task.need.write_back) else { return None };
         let part = self.part_of(other, task.partition);
@@ -163,7 +165,7 @@ impl Core {
         (own_digest == Some(digest)).then_some(receipt)
     }
 
-    /// Need nobody be asked but these?
+    /// Returns whether these nodes form a quorum.
     fn is_enough(&self, task: Task, receipt: &Receipt) -> bool {
         let Task { need: Need { nodes, owners, strict, .. }, partition, .. } = task;
         let held = receipt.holders.len();
@@ -189,7 +191,7 @@ impl Core {
         }
         let Reading { key, read, own_digest, differing, view, clock: own_clock, minted, is_ahead, .. } = &mut **reading;
         let mut theirs_digest = *own_digest;
-        // What this node itself has written since is no news: commands that follow a read must not be seen by it.
+        // Ignore this node's own later writes: a read must not see the commands that follow it.
         let (me, then) = (self.me, *minted);
         let now = self.partitions[usize::from(pending.partition.number())].as_ref().map_or(then, |slot| slot.minted());
         let since = own_since(me, then, now);
@@ -221,9 +223,9 @@ impl Core {
             }
         }
         let partition = pending.partition;
-        // An owner by the picture here alone has said what it has, and counts for nothing.
+        // A node that is an owner only in this node's view contributes its data, but does not count.
         let stands_in = self.part_of(from, partition) == Part::StandIn;
-        // Nor does one for what it has got so far, as long as there is an owner to say what it lacks.
+        // Nor does a bootstrapping node count while an owner is reachable.
         let is_filling = self.view.as_ref().is_some_and(|view| {
             view.replicas(partition).filling.contains(&from) && view.coordinator(partition).is_some()
         });
@@ -234,8 +236,8 @@ impl Core {
         }
     }
 
-    /// Enough have answered: answer with what they know together. Whoever differs tells the others its clock, and they
-    /// it theirs: each fetches what it lacks, events and all, as it would in the next round (read repair).
+    /// Answers a read with the merged state. If nodes differed, exchanges clocks with them, so that each pulls its
+    /// missing events without waiting for the next round (read repair).
     pub(super) fn finish_read(&mut self, step: &mut Step<'_>, pending: Pending) {
         let Pending { origin, deadline_ms, partition, need, receipt, barren, what, .. } = pending;
         let Awaited::Read(reading) = what else { return };
@@ -267,8 +269,8 @@ impl Core {
         if let Some(own) = self.seen(partition, true) {
             known.union(&own);
         }
-        // This node has what it shows, at once: a write that follows replaces all of it. Its clock follows with the
-        // events.
+        // Store the merged state now, so that a following write replaces all of it. The clock catches up when the
+        // events arrive.
         let mut has_all = self.is_replica(partition);
         if has_all && own_digest != view.digest() {
             let joined = self.quietly(step, partition, |p, txn| {
@@ -280,10 +282,10 @@ impl Core {
                 self.report(step, *from, joined);
             }
         }
-        // What the others know is seen with what they have.
+        // The session has now seen the other nodes' clocks too.
         let seen = found.seen.as_ref().map(|_| Box::new(known.clone()));
         let said = self.said_of(step, partition, &read, &view, has_all);
-        // A few cells do not tell the key's type. If the others have brought nothing new of them, this node's record does.
+        // A few cells do not determine the key's type. If the merge did not change them, the local record does.
         let keeps_summary = matches!(read, Read::Cells(_)) && own_digest == view.digest();
         let merged = view.found(step.now.wall_ms);
         let found = if keeps_summary { Found { cells: merged.cells, ..found } } else { merged };
@@ -301,14 +303,14 @@ impl Core {
         self.release(step, Until::Promised(self.batch_of(partition)), origin.answer(answer));
     }
 
-    /// What the application is to say with a read, if anything.
+    /// Prepares the read's procedure call, if it has one.
     fn looking(&mut self, step: &Step<'_>, read: &Read) -> Looking {
         let Read::Call(call) = read else { return Looking(None) };
         Looking(Some((call.clone(), Arc::clone(&self.procedures), self.moment(step.now))))
     }
 
-    /// What the application says of what several owners have together. Where that is not all here by now, as on one
-    /// that stands in, it is only while it is looked at.
+    /// Runs the read's procedure on the merged state. If that state is not stored here, as on a stand-in, it is applied
+    /// temporarily and rolled back.
     fn said_of(
         &mut self,
         step: &mut Step<'_>,
@@ -335,8 +337,8 @@ impl Core {
     }
 }
 
-/// Did only stand-ins answer, with what may be a part of the value? They hold the whole of a cell that was overwritten,
-/// but of a collection or a counter only what was added during the cut.
+/// Returns whether only stand-ins answered, with a possibly partial value. They hold the whole of an overwritten cell,
+/// but only those additions to a collection or counter that were made during the netsplit.
 fn is_known_in_part(read: &Read, found: &Found, receipt: &Receipt) -> bool {
     if receipt.nodes(Part::Owner).next().is_some() {
         return false;
@@ -353,14 +355,14 @@ fn is_known_in_part(read: &Read, found: &Found, receipt: &Receipt) -> bool {
     }
 }
 
-/// What a node has minted between two moments.
+/// Returns the dots that an actor minted between two counter values.
 fn own_since(me: Actor, then: u64, now: u64) -> Context {
     let mut since = Context::new();
     since.insert_stretch(&Dot { actor: me, counter: then + 1 }, &Dot { actor: me, counter: now });
     since
 }
 
-/// What the application is to say, when.
+/// A read-only procedure call and its time.
 struct Looking(Option<(ByteString, Arc<dyn Procedures>, Moment)>);
 
 impl Looking {
@@ -370,7 +372,7 @@ impl Looking {
     }
 }
 
-/// What was changed only to be looked at is not to stay.
+/// An outcome passed as an error, so that the temporary merge is rolled back.
 enum Undone {
     Said(ByteString),
     Failed(Failure),

@@ -1,7 +1,7 @@
-//! What was passed on to a node that is gone before it has answered.
+//! Retries requests that were forwarded to a node that failed before it answered.
 //!
-//! A read is asked of the next owner. Of a write nobody knows whether that node has carried it out: it goes to the next one
-//! only if it leaves the same when it is done twice, and as far as [`RetryPolicy`] allows.
+//! A read goes to the next owner. A write may already have been executed, so it is retried only if it is idempotent and
+//! the [`RetryPolicy`] allows it.
 
 use crate::core::coordinate::route::in_time_left;
 use crate::core::coordinate::write::COUNTED_BYTES;
@@ -12,14 +12,14 @@ use crate::message::Ticket;
 use crate::operation::{Answer, Failure, Operation, Request, Write};
 
 impl Core {
-    /// When a write that is passed on now goes to a second node.
+    /// Returns the retry policy for a write that is about to be forwarded.
     pub(super) fn repeats(&self, origin: Origin, request: &Request) -> RetryPolicy {
         let (Origin::Client(_), Operation::Write(write)) = (origin, &request.operation) else {
             return RetryPolicy::Never;
         };
         let may = match (self.settings.repeats_writes, write) {
             (RetryPolicy::Never, _) => false,
-            // A long delta may be on that node's disk before it has left.
+            // A large delta may reach that node's disk before it is sent.
             (RetryPolicy::IfEnded, _) if write.size_bytes() as u64 >= COUNTED_BYTES => false,
             (_, Write::Call(call)) => self.procedures.may_be_repeated(&call.0),
             _ => write.may_be_repeated(),
@@ -27,8 +27,8 @@ impl Core {
         if may { self.settings.repeats_writes } else { RetryPolicy::Never }
     }
 
-    /// The process of a node has ended. Nothing waits for its last words any more, but in partitions where it may have
-    /// answered a write that cannot be repeated.
+    /// Handles the exit of a node's process. Stops waiting for its final answers, except in partitions where it may
+    /// have answered a non-retryable write.
     pub(in crate::core) fn on_ended(&mut self, step: &mut Step<'_>, node: NodeId) {
         for pending in self.pending.values_mut() {
             if let Awaited::Forwarded { to, write, if_ended: if_ended @ Some(_), .. } = &mut pending.what
@@ -46,13 +46,13 @@ impl Core {
         self.expire(step);
     }
 
-    /// A write that was passed on has been carried out.
+    /// Records that a forwarded write was executed.
     pub(super) fn note_carried_out(&mut self, partition: PartitionId, ticket: Ticket) {
         let last = &mut self.last_write_carried_out[usize::from(partition.number())];
         *last = ticket.max(*last);
     }
 
-    /// What was passed on in vain and may be asked of another, in what is left of its time. The rest is answered.
+    /// Returns an unanswered request for a retry within its remaining time, or fails it if it cannot be retried.
     pub(super) fn repeat_or_give_up(
         &mut self,
         step: &mut Step<'_>,
@@ -61,7 +61,7 @@ impl Core {
     ) -> Option<Parked> {
         let Pending { origin, deadline_ms, partition, .. } = pending;
         if let Awaited::Forwarded { write, .. } = &mut pending.what {
-            // Answers do not come in the order of the writes: done again, it could undo a later one.
+            // Answers can arrive out of order, and a retry could undo a later write.
             write.take_if(|_| ticket < self.last_write_carried_out[usize::from(partition.number())]);
         }
         match pending.what {
@@ -80,7 +80,7 @@ impl Core {
         }
     }
 
-    /// Of a write that was passed on twice nobody can say that nothing was changed.
+    /// Marks the quorum failure of a retried write as "may take effect".
     pub(in crate::core) fn doubt_repeated(&mut self, actions: &mut [Action]) {
         for action in actions {
             if let Action::Answer(id, answer) = action

@@ -1,4 +1,4 @@
-//! Which node carries a request out: this one, or another that it is passed on to.
+//! Routing: executes a request on this node, or forwards it to another.
 
 use crate::core::coordinate::{Awaited, Pending, Share, Task};
 use crate::core::{Action, Core, Origin, RequestId, RetryPolicy, Step, TICK_MS};
@@ -7,12 +7,12 @@ use crate::message::{Message, Ticket};
 use crate::operation::{Answer, Failure, Operation, Request};
 use crate::quorum::{Need, Part};
 
-/// How much longer somebody waits who has passed a request on than the one whom he has asked.
+/// Returns how much longer the forwarding node waits than the coordinator.
 fn slack_ms(timeout_ms: u64) -> u64 {
     (timeout_ms / 4).max(2 * TICK_MS)
 }
 
-/// A request that was passed on, to be asked of somebody else in what is left of its time.
+/// Reduces a forwarded request's timeout to its remaining time, for a retry.
 pub(super) fn in_time_left(step: &Step<'_>, request: Request, deadline_ms: u64) -> Request {
     let timeout_ms = request.timeout_ms.map(|timeout_ms| {
         let left_ms = deadline_ms.saturating_sub(step.now.mono_ms + slack_ms(timeout_ms.into()));
@@ -42,11 +42,11 @@ impl Core {
             Some(to) if to == self.me.node && (follows_writes || self.can_be_read(partition)) => {
                 self.coordinate(step, origin, request, None);
             }
-            // The coordinator knows every write that was answered; this owner may hear of one a moment later.
+            // The coordinator knows every acknowledged write; this owner may receive one a moment later.
             Some(_) if !follows_writes && request.quorum.nodes == Some(1) && serves && self.can_be_read(partition) => {
                 self.coordinate(step, origin, request, None);
             }
-            // What looks at a whole partition is not asked of one that has only a part of it.
+            // A node with a partial copy must not answer a request about the whole partition.
             Some(to) if to == self.me.node => {
                 let others = view.replicas(partition).serving.iter().filter(|node| **node != to);
                 match others.copied().find(|node| view.alive.contains(node)) {
@@ -73,9 +73,9 @@ impl Core {
         }
     }
 
-    /// Whoever is asked to coordinate does, or says that it cannot; it asks a third node only if that one knows more of
-    /// the partition. One that is no owner does if it sees none either: then it stands in. Else it is the asker's way to
-    /// the node that it would ask itself.
+    /// Handles a forwarded request. An owner coordinates or refuses it, and forwards it again only to a node that knows
+    /// more of the partition. A stand-in coordinates if no owner is reachable. Any other node relays the request to the
+    /// node that it would ask itself.
     pub(in crate::core) fn on_forward(
         &mut self,
         step: &mut Step<'_>,
@@ -87,7 +87,7 @@ impl Core {
         let origin = Origin::Node(from, ticket, request.partition);
         let partition = request.partition;
         let follows_writes = matches!(request.operation, Operation::Write(_) | Operation::Read(_));
-        // What it passes on, it keeps in order as it does for its own clients.
+        // Relayed requests are kept in order like those of local clients.
         let is_between = self.part_of(self.me.node, partition) == Part::StandIn;
         let request = if is_between { self.keep_behind_reads(step, origin, request) } else { Some(request) };
         let Some(request) = request else { return };
@@ -100,10 +100,10 @@ impl Core {
         let behind_this = || self.view.as_ref()?.asked_first(partition).filter(|to| ![from, self.me.node].contains(to));
         let relays = follows_writes && !coordinates && self.timeout_ms(&request) > 0;
         if let Some(to) = self.coordinates_instead(&request).or_else(|| relays.then(behind_this)?) {
-            // Two that see the owners in another order do not pass it to and fro for long.
+            // The shrinking timeout ends a loop between two nodes that rank the owners differently.
             let timeout_ms = u32::try_from(self.timeout_ms(&request) * 3 / 4).ok();
             self.forward(step, origin, to, Request { timeout_ms, ..request });
-        // What looks at a whole partition is not answered by one that has only a part of it.
+        // A node with a partial copy must not answer a request about the whole partition.
         } else if coordinates && (follows_writes || self.can_be_read(partition)) {
             self.coordinate(step, origin, request, share.map(|share| (from, share)));
         } else {
@@ -111,9 +111,9 @@ impl Core {
         }
     }
 
-    /// Who coordinates in this node's place, as long as it does not know what is there: the next owner that answers. (The
-    /// last does all the same.) Reads of one that was away go along, to stay behind the writes. Of one that has had no
-    /// room to stand in, the next that does: also for what would fit, which must not pass what did not.
+    /// Returns the node that coordinates while this one is catching up: the next reachable owner. The last owner
+    /// coordinates regardless. After an absence reads go there too, to stay behind the writes. A full stand-in sends
+    /// everything to the next stand-in, so that a small write cannot overtake a refused one.
     fn coordinates_instead(&self, request: &Request) -> Option<NodeId> {
         let slot = self.partitions[usize::from(request.partition.number())].as_ref();
         let was_away = slot.is_some_and(|slot| slot.was_away);
@@ -132,8 +132,8 @@ impl Core {
         }
     }
 
-    /// The owner behind that one in the preference list that answers, this node not among them. It may be the one that
-    /// has asked: whoever is asked, one node writes.
+    /// Returns the first reachable owner after `behind` in the preference list, other than this node. It may be the
+    /// sender of the request: that way a single node writes, whichever node is asked.
     fn next_owner(&self, partition: PartitionId, behind: NodeId) -> Option<NodeId> {
         let view = self.view.as_ref()?;
         let may = |node: &&NodeId| **node != self.me.node && view.alive.contains(node);
@@ -141,7 +141,7 @@ impl Core {
     }
 
     fn forward(&mut self, step: &mut Step<'_>, origin: Origin, to: NodeId, mut request: Request) -> Ticket {
-        // The coordinator gives up first, and says who was silent; unless this node counts itself.
+        // The coordinator times out first and names the silent nodes, unless this node counts the acknowledgements.
         let timeout_ms = self.timeout_ms(&request);
         request.timeout_ms = u32::try_from(timeout_ms).ok();
         let is_read = !matches!(request.operation, Operation::Write(_));
@@ -175,7 +175,7 @@ impl Core {
         ticket
     }
 
-    /// The digest of what this node would answer to a read by itself, and how much that is, if it counts.
+    /// Returns the digest and size of the local result of a read, if this node counts towards the quorum.
     fn own_digest(&mut self, step: &mut Step<'_>, request: &Request) -> Option<(u64, usize)> {
         let Operation::Read(read) = &request.operation else { return None };
         let partition = request.partition;
@@ -207,11 +207,11 @@ impl Core {
         }
     }
 
-    /// A request has failed here, and nothing has changed. Where that is for a record that cannot be read, the next
-    /// owner may have it; where this node may stand in for no more, the next one may.
+    /// Handles a request that failed locally and changed nothing. Forwards it to the next owner if a record is
+    /// unreadable, or to the next stand-in if this one is full.
     pub(super) fn fail_here(&mut self, step: &mut Step<'_>, origin: Origin, request: Request, failure: Failure) {
         let partition = request.partition;
-        // What a client has asked for here the owners before this one may have as well.
+        // A local client's request may also go to an owner earlier in the preference list.
         let before = || {
             let view = self.view.as_ref().filter(|_| matches!(origin, Origin::Client(_)))?;
             view.coordinator(partition).filter(|node| *node != self.me.node)
@@ -226,13 +226,13 @@ impl Core {
         };
         let Some(next) = next else { return step.out.push(origin.fail(failure)) };
         if matches!(failure, Failure::Store(_)) {
-            // What is damaged is found, and healed.
+            // The scrub finds the damage and starts its repair.
             self.scrub_now();
         }
         self.forward(step, origin, next, request);
     }
 
-    /// The node that stands in behind this one.
+    /// Returns the stand-in after this node.
     fn next_stand_in(&self, partition: PartitionId) -> Option<NodeId> {
         self.view.as_ref()?.stand_ins(partition).into_iter().skip_while(|node| *node != self.me.node).nth(1)
     }

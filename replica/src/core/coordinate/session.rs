@@ -1,12 +1,13 @@
-//! Who waits until some node knows enough: sessions, and reads that are written back.
+//! Requests that wait for nodes to catch up: sessions and write-back reads.
 //!
-//! "Session Guarantees for Weakly Consistent Replicated Data" (Terry et al. 1994): a client brings the clock of what it
-//! has read and written, and whoever coordinates its next request must have all of that first. For the session itself
-//! this one rule gives all four guarantees: read your writes, monotonic reads, writes follow reads, monotonic writes.
-//! (Others see its writes in their order per cell.) A node that lacks something asks the other replicas for it, as
-//! anti-entropy does, and the request waits; if nobody who answers has it, it fails.
+//! A client sends the clock of everything that it has read and written, and the coordinator of its next request must
+//! have all of that first. This one rule gives the session all four guarantees of "Session Guarantees for Weakly
+//! Consistent Replicated Data" (Terry et al. 1994): read your writes, monotonic reads, writes follow reads and
+//! monotonic writes. Other clients see its writes in order per cell. A coordinator that is behind pulls from the other
+//! replicas while the request waits. The request fails if no reachable node has the missing events.
 //!
-//! It rests on this: whatever a session is shown, the clock it is told counts. So it waits where cells are ahead of it.
+//! Invariant: the clock returned to a session covers everything that it was shown. So a request also waits while cells
+//! are ahead of the clock.
 
 use crate::context::Context;
 use crate::core::durability::Until;
@@ -15,7 +16,7 @@ use crate::id::{NodeId, PartitionId};
 use crate::operation::{Answer, Failure, Found, Operation, Request};
 use crate::quorum::{AckLevel, Holder, Need, Part, Receipt, Verdict};
 
-/// A request that waits: until this node has what its asker has seen, or for reads before it.
+/// A request that waits for this node to catch up with its session, or for earlier reads.
 #[derive(Debug)]
 pub(in crate::core) struct Parked {
     pub(super) origin: Origin,
@@ -23,7 +24,7 @@ pub(in crate::core) struct Parked {
     pub(super) deadline_ms: u64,
 }
 
-/// A read that is answered once as many nodes as must answer know what it found.
+/// A write-back read, which is answered once a quorum has what it found.
 #[derive(Debug)]
 pub(in crate::core) struct Bringing {
     pub(super) origin: Origin,
@@ -31,14 +32,14 @@ pub(in crate::core) struct Bringing {
     pub(super) need: Need,
     pub(super) partition: PartitionId,
     pub(super) found: Found,
-    /// All that those who answered knew.
+    /// The union of the clocks of the nodes that answered.
     pub(super) known: Context,
     pub(super) barren: Vec<NodeId>,
 }
 
 impl Core {
-    /// Has the asker seen what is not here, or could it be shown what the clock here does not count yet? (Cells are
-    /// ahead of it where the partition is being filled, and where a read has just joined what others had.)
+    /// Returns whether the session has seen events that are missing here, or could be shown cells that are ahead of the
+    /// clock. Cells are ahead during a bootstrap and just after a read repair.
     pub(super) fn is_behind(&self, request: &Request) -> bool {
         let follows = matches!(request.operation, Operation::Write(_) | Operation::Read(_));
         let slot = self.partitions[usize::from(request.partition.number())].as_ref();
@@ -51,7 +52,7 @@ impl Core {
         }
     }
 
-    /// What somebody has seen who is answered now: also what has been joined ahead of the clock since it asked.
+    /// Returns the clock for a session's answer, including dots merged ahead of the partition clock.
     pub(super) fn seen(&self, partition: PartitionId, keeps_session: bool) -> Option<Box<Context>> {
         let slot = self.partitions[usize::from(partition.number())].as_ref();
         slot.filter(|_| keeps_session).map(|slot| {
@@ -71,7 +72,7 @@ impl Core {
         }
     }
 
-    /// Answers a read once enough know what it found.
+    /// Answers a write-back read once a quorum has what it found.
     pub(super) fn bring(&mut self, step: &mut Step<'_>, bringing: Bringing) {
         let partition = bringing.partition;
         self.bringing.entry(partition).or_default().push(bringing);
@@ -81,7 +82,7 @@ impl Core {
     fn ask_for_more(&mut self, step: &mut Step<'_>, partition: PartitionId) {
         let Some(view) = self.view.clone() else { return };
         if let Some(slot) = self.partitions[usize::from(partition.number())].as_mut() {
-            // Whoever was asked before may be gone.
+            // The node that was asked before may have failed.
             slot.expire_questions(step.now.mono_ms, 2 * TICK_MS);
         }
         let me = self.me.node;
@@ -90,7 +91,7 @@ impl Core {
         }
     }
 
-    /// Goes on with whoever waits for a partition, as far as enough is known by now.
+    /// Resumes the partition's waiting requests that can proceed now.
     pub(in crate::core) fn resume(&mut self, step: &mut Step<'_>, partition: PartitionId) {
         if !self.bringing.is_empty() {
             self.settle_brought(step, partition);
@@ -112,7 +113,7 @@ impl Core {
         }
     }
 
-    /// Asks again for what is still missing; some have waited too long.
+    /// Fails the requests that have timed out, and asks again for what the others are missing.
     pub(in crate::core) fn resume_all(&mut self, step: &mut Step<'_>) {
         let waiting = self.parked.keys().chain(self.bringing.keys()).copied();
         for partition in waiting.collect::<std::collections::BTreeSet<_>>() {
@@ -123,14 +124,14 @@ impl Core {
         }
     }
 
-    /// Somebody else may coordinate now.
+    /// Routes all parked requests again, since their coordinator may have changed.
     pub(in crate::core) fn dispatch_parked(&mut self, step: &mut Step<'_>) {
         for parked in std::mem::take(&mut self.parked).into_values().flatten() {
             self.dispatch(step, parked);
         }
     }
 
-    /// Begins with a request anew, in the time that is left to it.
+    /// Restarts a request with its remaining time.
     pub(super) fn dispatch(&mut self, step: &mut Step<'_>, parked: Parked) {
         let Parked { origin, request, deadline_ms } = parked;
         let left_ms = deadline_ms.saturating_sub(step.now.mono_ms);
@@ -158,7 +159,7 @@ impl Core {
                 |node: &NodeId| Holder { node: *node, part: self.part_of(*node, partition), medium: AckLevel::Memory };
             let (mut receipt, mut possible) = (Receipt::default(), candidates.clone());
             candidates.iter().filter(|node| knows(node)).for_each(|node| receipt.note(holder(node)));
-            // One that stands in fetches nothing.
+            // A stand-in does not pull.
             possible.retain(|node| {
                 knows(node) || (self.part_of(*node, partition) == Part::Owner && !bringing.barren.contains(node))
             });

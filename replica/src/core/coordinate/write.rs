@@ -1,4 +1,4 @@
-//! Coordinating writes: applied here, sent to every owner and to those that stand in, answered when enough hold it.
+//! Write coordination: applies a write, sends its delta to all replicas and stand-ins, and waits for a quorum.
 
 use std::sync::Arc;
 
@@ -12,12 +12,14 @@ use crate::operation::{Answer, Exposure, Failure, Request, Write, Written};
 use crate::partition::{Moment, Order};
 use crate::quorum::{AckLevel, Holder, Need, Nodes, QuorumKind, Receipt};
 
-/// Writes of at least so much are counted by the coordinator: their deltas are long messages.
+/// From this size on, the coordinator counts a write's acknowledgements itself, since its delta is a large message.
 pub(super) const COUNTED_BYTES: u64 = 32 * 1024;
 
 impl Core {
+    /// Applies a write and starts replicating it.
+    ///
     /// # Errors
-    /// Why it cannot be: nothing has changed then.
+    /// The reason why the write was refused. Nothing was changed.
     pub(super) fn coordinate_write(
         &mut self,
         step: &mut Step<'_>,
@@ -29,10 +31,10 @@ impl Core {
         if self.amnesia {
             return Err(Failure::NotAnOwner);
         }
-        // No other replica would take it, nor anything of this cell ever again.
+        // Other replicas would reject this write, and every later one to the cell.
         let slot = self.partitions[usize::from(partition.number())].as_ref();
         if slot.is_some_and(|slot| write.goes_beyond(&Horizon::at(step.now.wall_ms, &slot.roster))) {
-            let why = "BADCONTEXT it speaks of a run of a node that cannot have begun: read again";
+            let why = "BADCONTEXT the context names an incarnation that cannot have started: read the key again";
             return Err(Failure::Application(why.as_bytes().into()));
         }
         let stands_in = !self.is_replica(partition);
@@ -65,7 +67,7 @@ impl Core {
         if minted > MAX_RUN_EVENTS / 2 && !std::mem::replace(&mut self.amnesia, true) {
             step.out.push(Action::Amnesia(None));
         }
-        // Who has not all of the partition knows what it has done, and nothing of what there was not to do.
+        // A node with a partial copy cannot know that there was nothing to change.
         if changes.is_empty() && !self.may_read(partition) {
             return Err(self.no_quorum(partition, need, Vec::new(), false));
         }
@@ -75,19 +77,19 @@ impl Core {
         let medium = self.promised(asked);
         let until = self.held_until(medium, seq);
         let others = self.told(task);
-        // Those who take themselves for owners still are asked for nothing, and waited for.
+        // Previous owners that may still be serving get no delta, but a strict write waits for them.
         let is_alone = others.is_empty() && (!need.strict || self.formers.of(partition).is_empty());
         if changes.is_empty() || (need.greatest() == 1 && is_alone) {
-            // Where there was nothing to do, it says who found that.
+            // If nothing changed, the receipt names the node that decided so.
             let part = self.part_of(self.me.node, partition);
             written.receipt = Receipt { holders: vec![Holder { node: self.me.node, part, medium }] };
             self.release(step, until, origin.answer(Answer::Written(written)));
             return Ok(());
         }
-        // All leaves in parallel with the own flush.
+        // Deltas are sent in parallel with the local flush.
         if let (Some((counting, Share::Counts)), Origin::Node(_, ticket, _)) = (task.shared, origin)
             && others.contains(&counting)
-            // A long value waits behind what fills replicas; a short answer does not.
+            // A large value queues behind bulk traffic; a short answer does not.
             && bytes_of(&changes) < COUNTED_BYTES
         {
             for node in others.into_iter().filter(|node| *node != counting) {
@@ -116,11 +118,12 @@ impl Core {
         Ok(())
     }
 
-    /// How many have to hold a write that is passed on, if this node counts them: its client is answered two messages
-    /// earlier then, and also if the coordinator is gone by that time.
+    /// Returns the quorum of a forwarded write if this node counts the acknowledgements itself. That saves two
+    /// messages, and the client is answered even if the coordinator fails after sending the delta.
     ///
-    /// It does where it is an owner like others, and where the two of them are enough: the third may be of a release that
-    /// tells the coordinator only. What has to be told by the coordinator's picture, or clock, the coordinator tells.
+    /// This node must be a readable owner, and two nodes must suffice, because the third may run a release that
+    /// acknowledges only to the coordinator. Strict and session writes depend on the coordinator's view or clock, so it
+    /// counts those.
     pub(super) fn need_counted_here(&self, request: &Request) -> Option<Need> {
         let is_plain = request.quorum.kind == QuorumKind::Sloppy && request.session.is_none();
         let view = self.view.as_ref().filter(|_| is_plain && self.may_read(request.partition))?;
@@ -128,7 +131,7 @@ impl Core {
         (need.greatest() <= 2).then_some(need)
     }
 
-    /// What came of a write that was passed on.
+    /// Handles the result and delta of a forwarded write.
     pub(in crate::core) fn on_written(
         &mut self,
         step: &mut Step<'_>,
@@ -151,7 +154,7 @@ impl Core {
         self.on_delta(step, (from, self.me.node), ticket, partition, medium, changes);
     }
 
-    /// Who is told of a write: every replica, whether it seems to answer or not, and those that stand in.
+    /// Returns the recipients of a write: all other replicas, reachable or not, and the stand-ins.
     fn told(&self, task: Task) -> Nodes {
         let Some(view) = &self.view else { return Nodes::new() };
         let replicas = view.replicas(task.partition);
@@ -159,9 +162,8 @@ impl Core {
         replicas.all().chain(stand_ins).filter(|node| *node != self.me.node).collect()
     }
 
-    /// A node (perhaps this one) holds a write, and lives by these decisions on who owns what, if it says so. For a
-    /// strict write they have to be those by which this node lives: others may have been filled since by what that node
-    /// had before.
+    /// Records that a node, possibly this one, holds a write under the given placement. For a strict write that must be
+    /// this node's placement, because new owners may have bootstrapped from that node's earlier state.
     pub(in crate::core) fn on_held(
         &mut self,
         step: &mut Step<'_>,
@@ -172,15 +174,14 @@ impl Core {
     ) {
         let Some(pending) = self.pending.get_mut(&ticket) else { return };
         match placement.filter(|theirs| pending.need.strict && *theirs != pending.placement) {
-            // Who holds a write that was passed on may say so before the coordinator does.
+            // A replica's acknowledgement of a forwarded write may arrive before the coordinator's result.
             _ if !matches!(pending.what, Awaited::Write(_) | Awaited::Forwarded { read: None, .. }) => {}
             Some(theirs) => pending.elsewhere.push((by, theirs, medium)),
             None => self.took_part(step, by, ticket, medium),
         }
     }
 
-    /// Strict writes that began under other decisions on who owns what go on under those of now: who holds them has to
-    /// say so by these.
+    /// Moves pending strict writes to the current placement. Only acknowledgements given under it count.
     pub(in crate::core) fn go_on_under_this_placement(&mut self, step: &mut Step<'_>) {
         let Some(placement) = self.view.as_ref().map(|view| view.placement) else { return };
         let me = self.me.node;
@@ -202,7 +203,7 @@ impl Core {
         }
     }
 
-    /// The writes to a partition that wait: perhaps they need not any more.
+    /// Re-evaluates the pending writes of a partition.
     pub(in crate::core) fn settle_writes_of(&mut self, step: &mut Step<'_>, partition: PartitionId) {
         let of_it = |pending: &Pending| pending.partition == partition && matches!(pending.what, Awaited::Write(_));
         let tickets: Vec<Ticket> =
