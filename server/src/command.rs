@@ -1,7 +1,25 @@
-//! Commands: what each is called, how many arguments it takes, where its keys stand, and who carries it out.
+//! The commands: their specifications, their handlers, and the dispatcher that runs them.
 //!
-//! A command turns arguments into requests for the replicas and their answers into a reply. It decides nothing
-//! about merging: that is the cells' business.
+//! A handler turns arguments into requests to the replicas, and their answers into a reply. Merging is left to the
+//! cells.
+//!
+//! The folder has these layers. A module imports only from the rows below its own.
+//!
+//! | Modules | Purpose |
+//! |---|---|
+//! | `dispatch` | Checks a command and starts its handler |
+//! | `table` | Lists all commands |
+//! | `dot` | The `DOT.*` commands |
+//! | `admin` | Connection, pub/sub and server commands |
+//! | `transactions` | `MULTI`, `EXEC` and `WATCH` |
+//! | `procedures` | Executes calls on the coordinator |
+//! | `map_reduce` | Jobs over all keys |
+//! | `scripting` | Lua scripts and functions |
+//! | `data` | The commands of each Redis type |
+//! | `rounds`, `monitoring` | Windows of requests; output for `MONITOR` |
+//! | `authorize`, `events`, `requests` | ACL checks; keyspace notifications; requests to the replicas |
+//! | `limits` | Size limits |
+//! | `spec` | Command specifications and the registry |
 
 pub(crate) mod admin;
 pub(crate) mod authorize;

@@ -1,5 +1,4 @@
-//! Whether somebody may carry out a command, with these keys and channels: asked only of those who may not do
-//! everything.
+//! ACL checks: whether a restricted user may run a command with its keys and channels.
 
 use std::sync::Arc;
 
@@ -16,7 +15,7 @@ use crate::request::options;
 use crate::request::session::Session;
 use crate::resp::Reply;
 
-/// May the session's user do that? If not, he is told so, and ACL LOG has it.
+/// Checks a command against the session's user. A denial is returned as the reply and recorded in `ACL LOG`.
 pub(super) fn check(command: &Command, arguments: &Arguments<'_>, session: &Session, node: &Node) -> Result<(), Reply> {
     if let Some(refused) = unknown_subcommand(command, arguments) {
         return Err(refused);
@@ -24,7 +23,7 @@ pub(super) fn check(command: &Command, arguments: &Arguments<'_>, session: &Sess
     let Err(denied) = may(&session.user, command, arguments) else {
         return Ok(());
     };
-    // What is carried out where its keys are was permitted when it was gathered.
+    // A command on the coordinator was permitted when it was queued, so this denial has a different text.
     let (occasion, text) = match (session.has_connection(), &session.transaction) {
         (true, None) => (Occasion::TopLevel, denied.to_client()),
         (true, Some(_)) => (Occasion::Transaction, denied.to_client()),
@@ -34,7 +33,7 @@ pub(super) fn check(command: &Command, arguments: &Arguments<'_>, session: &Sess
     Err(Reply::error(text))
 }
 
-/// May a script of this user do that?
+/// Checks a command that a script calls for this user.
 pub(super) fn check_in_script(arguments: &Arguments<'_>, user: &Arc<User>, node: &Node) -> Result<(), Reply> {
     let Some(command) = find(arguments.get(0)).filter(|command| command.takes(arguments.len())) else {
         return Ok(());
@@ -50,7 +49,7 @@ pub(super) fn check_in_script(arguments: &Arguments<'_>, user: &Arc<User>, node:
     Err(Reply::error(denied.to_script()))
 }
 
-/// Would he be permitted to?
+/// Checks a command without logging a denial.
 pub(super) fn may(user: &User, command: &Command, arguments: &Arguments<'_>) -> Result<(), Denied> {
     if user.may_do_all() {
         return Ok(());
@@ -62,33 +61,33 @@ pub(super) fn may(user: &User, command: &Command, arguments: &Arguments<'_>) -> 
     }
 }
 
-/// The same, as who asks over HTTP is told.
+/// Checks a command for an HTTP client, and returns a denial as a reply.
 pub(crate) fn check_words(user: &User, words: &[ByteString]) -> Result<(), Reply> {
     let arguments = Arguments::kept(words);
     let Some(command) = find(arguments.get(0)) else { return Ok(()) };
     may(user, command, &arguments).map_err(|denied| Reply::error(denied.to_client()))
 }
 
-/// May he read whatever there is?
+/// Returns whether the user may read every key.
 pub(super) fn may_read_all(user: &User) -> bool {
     let wanted = Wanted { every_key: Some(Access::READ), ..Wanted::default() };
     user.may_do_all() || user.rights().permit(&wanted).is_ok()
 }
 
-/// A refusal, for ACL LOG.
+/// Records a denial in `ACL LOG`.
 pub(super) fn note(node: &Node, session: &Session, reason: &'static str, occasion: Occasion, object: &str, user: &str) {
     let limit = node.config.acl_log_entries.get();
     node.acl.log.note(reason, occasion, object, user, session.client.line(), limit);
 }
 
-/// Rights name subcommands: one that is none has no rights, and is told before.
+/// Returns the error for an unknown subcommand. It comes before the ACL check, because rules cannot name one.
 fn unknown_subcommand(command: &Command, arguments: &Arguments<'_>) -> Option<Reply> {
     let is_unknown = arguments.len() > 1 && !command.subcommands.is_empty() && asked_for(command, arguments).is_none();
     let shown = arguments.text(1);
     is_unknown.then(|| Reply::error(format!("ERR unknown subcommand '{shown}'. Try {} HELP.", command.name)))
 }
 
-/// The command, or the subcommand, if it takes another number of arguments.
+/// Returns the name of the command or subcommand, if it has the wrong number of arguments.
 pub(super) fn name_if_miscounted(command: &Command, arguments: &Arguments<'_>) -> Option<String> {
     if !command.takes(arguments.len()) {
         return Some(command.name.to_ascii_lowercase());
@@ -97,13 +96,13 @@ pub(super) fn name_if_miscounted(command: &Command, arguments: &Arguments<'_>) -
     sub.map(|sub| format!("{}|{}", command.name, sub.name).to_ascii_lowercase())
 }
 
-/// Does it name a subcommand there is, where it needs one?
+/// Returns whether the subcommand, if there is one, exists.
 pub(super) fn is_whole(command: &Command, arguments: &Arguments<'_>) -> bool {
     unknown_subcommand(command, arguments).is_none()
 }
 
 fn wanted<'a>(command: &Command, arguments: &Arguments<'a>) -> Wanted<'a> {
-    // Whoever may not do anything may still say who he is, or go.
+    // A user without permissions may still authenticate or disconnect.
     if command.has(Flags::NO_AUTH) {
         return Wanted::default();
     }

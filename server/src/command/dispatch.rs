@@ -32,14 +32,14 @@ pub(crate) fn install() {
     });
 }
 
-/// The command of this name, in any case.
+/// Finds a command by name, ignoring case.
 #[must_use]
 pub fn find(name: &[u8]) -> Option<&'static Command> {
     install();
     registry::find(name)
 }
 
-/// Carries out a command that a client has sent, or keeps it for its transaction.
+/// Starts a client's command, or queues it inside a transaction.
 pub fn run(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
     if node.monitors.are_there() {
         monitoring::show(arguments, session, node);
@@ -47,13 +47,14 @@ pub fn run(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -
     run_inner(arguments, session, node)
 }
 
-/// The same, of a command that is part of one.
+/// Like [`run`], but without showing the command to monitors. `DOT.WITH` uses it for its inner command.
 pub(super) fn run_inner(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
     node.stats.command();
     session.family = Family::NONE;
     if is_http(arguments.get(0)) {
         session.closing = true;
-        return Reply::error("ERR this is a request of HTTP, perhaps of a web page: the connection ends here").into();
+        return Reply::error("ERR HTTP request on the RESP port, possibly from a web page: closing the connection")
+            .into();
     }
     let command = match check(arguments, session, node) {
         Ok(command) => command,
@@ -111,14 +112,14 @@ pub(super) fn start(command: &Command, arguments: &Arguments<'_>, session: &mut 
     }
 }
 
-// Where the keys are
+// On the coordinator
 
-/// Carries one command out on the keys of a partition: the client's only one, or one of a transaction.
+/// Executes one command on the keys of a partition, alone or as part of a transaction or script.
 ///
 /// # Errors
-/// The store failed, the call is over its memory limit, or a script was stopped: nothing of the batch may stay.
+/// The store failed, the call exceeded its memory limit, or a script was stopped. The batch must be rolled back.
 pub(crate) fn execute(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) -> Result<Reply, Failure> {
-    // Somebody with every right needs no look at them.
+    // The session is built lazily: an unrestricted user needs no ACL check.
     let session = || {
         let session = Session::without_connection();
         match arguments.asker() {
@@ -132,7 +133,7 @@ pub(crate) fn execute(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: 
         false => Ok(command),
     };
     let command = match known(arguments).and_then(permitted) {
-        // Whoever it came from: what has no key is not done at somebody else's.
+        // A keyless command never runs on another node, whichever node sent it.
         Ok(command) => {
             match [Some(command), inner_of(arguments)].into_iter().flatten().find(|it| it.is_of_its_node(node)) {
                 Some(of_its_node) => return Ok(keyless(of_its_node)),
@@ -147,7 +148,7 @@ pub(crate) fn execute(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: 
     };
     if let Some(key) = named.iter().find(|key| node.slots.partition_of(key) != keys.partition()) {
         return Ok(Reply::error(format!(
-            "CROSSSLOT Keys in request don't hash to the same slot: '{}' is not where this is carried out; a script declares its keys (EVAL script 1 key), all of one slot; or begin the cluster with --one-slot",
+            "CROSSSLOT Keys in request don't hash to the same slot: '{}' is in another slot; declare a script's keys (EVAL script 1 key) and keep them in one slot, or create the cluster with --one-slot",
             String::from_utf8_lossy(&key[..key.len().min(64)])
         )));
     }
@@ -169,7 +170,7 @@ pub(crate) fn execute(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: 
     Ok(reply)
 }
 
-/// Carries out what a command would ask of the replicas, on this one.
+/// Drives a connection handler's steps to the end, answering its requests from the local keys.
 fn take_steps(mut step: Step, keys: &mut Keys<'_, '_>, node: &Arc<Node>) -> Result<Reply, Failure> {
     loop {
         let (requests, finish) = match step {
@@ -186,19 +187,20 @@ fn take_steps(mut step: Step, keys: &mut Keys<'_, '_>, node: &Arc<Node>) -> Resu
     }
 }
 
-/// Browsers send what any web page wants to any port: lines of the page's that follow must not be taken for commands.
+/// Detects an HTTP request. A web page can make a browser send one to any port, and its body must not run as commands.
 fn is_http(name: &[u8]) -> bool {
     name.len() <= 5 && (name.eq_ignore_ascii_case(b"post") || name.eq_ignore_ascii_case(b"host:"))
 }
 
-/// Must what came before be answered first?
+/// Returns whether the command must wait until the connection's earlier commands are answered.
 #[must_use]
 pub fn is_in_turn(arguments: &Arguments<'_>) -> bool {
     let is_so = |arguments: &Arguments<'_>| find(arguments.get(0)).is_some_and(|command| command.has(Flags::IN_TURN));
     is_so(arguments) || options::inner(arguments).is_some_and(|inner| is_so(&inner))
 }
 
-/// Does CLIENT PAUSE hold it up? What lets clients go on does not wait, nor who has to say first who he is.
+/// Returns whether `CLIENT PAUSE` delays the command. `CLIENT` and authentication are exempt, so that a pause can be
+/// ended.
 #[must_use]
 pub fn is_held_up(arguments: &Arguments<'_>, session: &Session, held: Paused) -> bool {
     let writes = Command::changes_something;
@@ -212,8 +214,8 @@ pub fn is_held_up(arguments: &Arguments<'_>, session: &Session, held: Paused) ->
     }
 }
 
-/// Does the command of this name end when its client has said all it wants to? It may wait for something that somebody
-/// else does, perhaps for ever, or work on for minutes.
+/// Returns whether the named command is cancelled when its client stops sending. Such a command may block indefinitely,
+/// or run for minutes.
 #[must_use]
 pub fn ends_with_client(name: &str) -> bool {
     find(name.as_bytes()).is_some_and(|command| command.has(Flags::BLOCKING) || command.has(Flags::READS_EVERY_KEY))

@@ -9,15 +9,15 @@ use crate::command::spec::flags::Flags;
 use crate::request::arguments::Arguments;
 use crate::resp::Reply;
 
-/// Does a command of a call make events by itself? What only prepares others' does not, nor what asks other nodes in
-/// turn: those say what they do in the calls they send.
+/// Returns whether a command causes events itself. Scripts and multi-round commands do not: the commands and calls that
+/// they issue do.
 fn tells(command: &Command) -> bool {
     command.has(Flags::WRITE)
         && command.group != "scripting"
         && (command.on_coordinator.is_some() || !command.has(Flags::IN_TURN))
 }
 
-/// Carries a command of a call out, and has its events noted.
+/// Executes a command of a call, and records its events.
 pub(super) fn around<'a>(
     command: &Command,
     arguments: &Arguments<'a>,
@@ -43,7 +43,7 @@ pub(super) fn around<'a>(
     Ok(reply)
 }
 
-/// The same for a call that is part of a command's work: what it does to its key is told of under this name.
+/// Executes a call that is one part of a command, and records its effect on the key as the event `name`.
 pub(crate) fn around_call(
     name: &str,
     key: &[u8],
@@ -66,7 +66,7 @@ pub(crate) fn around_call(
     Ok(reply)
 }
 
-/// Carries one write out, of a command that is nothing else, and has its events noted.
+/// Executes the single write that a command consists of, and records its events.
 ///
 /// # Errors
 /// As [`Keys::write`].

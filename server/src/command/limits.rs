@@ -9,7 +9,7 @@ use crate::node::Node;
 use crate::request::arguments::Arguments;
 use crate::resp::Reply;
 
-/// How many bytes of keys one command may multiply into.
+/// The limit on a key's length times the number of cells that one command writes.
 pub(super) const CELLS_TIMES_KEY_BYTES: usize = 32 * 1024 * 1024;
 
 /// Checks the length of a key, channel, consumer group or consumer.
@@ -34,7 +34,7 @@ pub(crate) fn check_member(node: &Node, member: &[u8]) -> Result<(), Reply> {
         return Ok(());
     }
     Err(Reply::error(format!(
-        "ERR a member or field of {} bytes is over the limit of {MAX_NAME_BYTES} of an earlier release that a node of this cluster runs: upgrade it first",
+        "ERR a member or field of {} bytes is over the limit of {MAX_NAME_BYTES} while a node of this cluster runs an earlier release: upgrade it first",
         member.len()
     )))
 }
@@ -61,7 +61,7 @@ pub(crate) fn check_cells_of(key: &[u8], cells: usize) -> Result<(), Reply> {
         return Ok(());
     }
     Err(Reply::error(format!(
-        "ERR {cells} cells under a key of {key} bytes are too much at once: write them with several commands"
+        "ERR {cells} cells under a key of {key} bytes are too many for one command: write them with several commands"
     )))
 }
 
@@ -72,10 +72,10 @@ pub(super) fn names(arguments: &Arguments<'_>, from: usize, node: &Node) -> Resu
 }
 
 impl Dump {
-    /// May it become that key here? Whatever made it, its parts are held to the limits of what clients write.
+    /// Checks that the dump may be stored under `key`. Whatever its origin, the limits on client writes apply.
     ///
     /// # Errors
-    /// What to tell the client.
+    /// The error reply for the client.
     pub fn check(&self, key: &[u8], node: &Node) -> Result<(), Reply> {
         let (mut cells, mut scores_are_numbers) = (1, true);
         match &self.contents {

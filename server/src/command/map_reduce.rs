@@ -1,4 +1,4 @@
-//! What is done at every key of the cluster: the server's side of [`replica::Sweep`].
+//! Map-reduce jobs over all keys of the cluster: the server's side of [`replica::Sweep`].
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,41 +12,41 @@ use crate::keyspace::merge_report::type_name;
 use crate::node::Node;
 use crate::resp::{Reply, parse_integer};
 
-/// How long a script may take for one key, or to make one value of two.
+/// The time limit for one call of a map or reduce script.
 const SCRIPT_TIME: Duration = Duration::from_millis(100);
 
 /// A job over keys.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Job {
-    /// Only keys like this.
+    /// The glob pattern that keys must match.
     pub pattern: Option<ByteString>,
-    /// What is done with them.
+    /// The operation to apply to them.
     pub what: What,
 }
 
-/// What is done with keys.
+/// The operation that a job applies to each key.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum What {
-    /// They are counted, by type.
+    /// Counts the keys by type.
     Count,
-    /// A script maps each, another makes one value of two.
+    /// Maps each key with one Lua script, and combines pairs of values with another.
     Scripts {
-        /// The one.
+        /// The source of the map script.
         map: ByteString,
-        /// The other.
+        /// The source of the reduce script.
         reduce: ByteString,
     },
-    /// The application that the node was started with knows.
+    /// An opaque job for the application that embeds the node.
     Own(ByteString),
 }
 
-/// Whoever asks may read every key: that was looked at.
+/// Builds a script without a user: the ACL check has already required read access to every key.
 fn script(source: &[u8]) -> Script<'_> {
     Script { source, asker: None, reach: Reach::Keys, function: None, limit: SCRIPT_TIME }
 }
 
 impl Job {
-    /// As bytes that travel.
+    /// Encodes the job for the wire.
     #[must_use]
     pub fn encode(&self) -> ByteString {
         // Writing into memory does not fail for such types.
@@ -99,9 +99,9 @@ pub(crate) fn reduce(
     }
 }
 
-/// Names and values in turn, as a script returns them.
+/// Parses the alternating names and values that a map script returns.
 fn pairs(said: Reply) -> Result<Mapped, Failure> {
-    let odd = || refused("ERR a map returns names and values in turn: return {'name', 1}, or nothing");
+    let odd = || refused("ERR a map script must return alternating names and values: return {'name', 1}, or nothing");
     match said {
         Reply::Null | Reply::NullArray => Ok(Mapped::new()),
         Reply::Error(why) => Err(refused(&why)),
@@ -122,7 +122,7 @@ fn text(said: Reply) -> Result<ByteString, Failure> {
         Reply::Bulk(bytes) => Ok(bytes.to_vec().into()),
         Reply::Integer(number) => Ok(number.to_string().into_bytes().into()),
         Reply::Error(why) => Err(refused(&why)),
-        _ => Err(refused("ERR a value is a text or a whole number (of others, tostring makes a text)")),
+        _ => Err(refused("ERR a value must be a string or an integer (convert others with tostring)")),
     }
 }
 

@@ -9,17 +9,17 @@ use crate::request::arguments::Arguments;
 use crate::request::options;
 use crate::request::session::Session;
 
-/// What stands in the place of a password.
+/// The placeholder for a password.
 const REDACTED: &[u8] = b"(redacted)";
 
-/// Who monitors does nothing with keys.
+/// Returns whether the command is refused because a monitoring client may not access keys.
 pub(crate) fn is_barred(command: &Command, session: &Session) -> bool {
     session.monitors && (command.has(Flags::READ_ONLY) || command.has(Flags::WRITE))
 }
 
 /// Shows a command that is about to begin.
 pub(crate) fn show(arguments: &Arguments<'_>, session: &Session, node: &Node) {
-    // What is refused is not shown, nor is who may not be known.
+    // Hide refused commands, including those of unauthenticated clients.
     let is_carried_out = |command: &Command| {
         (session.is_authenticated || command.has(Flags::NO_AUTH))
             && !administers(arguments)
@@ -38,7 +38,7 @@ pub(crate) fn show_scripts(arguments: &Arguments<'_>, node: &Node) {
     }
 }
 
-/// The command that is meant, whatever it is wrapped in.
+/// Returns the command inside any `DOT.WITH` wrappers.
 fn innermost<'a>(arguments: &Arguments<'a>) -> Arguments<'a> {
     std::iter::successors(Some(*arguments), options::inner).last().unwrap_or(*arguments)
 }
@@ -47,7 +47,7 @@ fn administers(arguments: &Arguments<'_>) -> bool {
     find(innermost(arguments).get(0)).is_some_and(|command| command.has(Flags::ADMIN))
 }
 
-/// The words of a command, without what is secret among them.
+/// Returns a command's arguments with the secrets redacted.
 fn redacted<'a>(arguments: &Arguments<'a>) -> Vec<&'a [u8]> {
     let inner = innermost(arguments);
     let mut words: Vec<&'a [u8]> = arguments.skip(0).collect();
@@ -55,13 +55,13 @@ fn redacted<'a>(arguments: &Arguments<'a>) -> Vec<&'a [u8]> {
     if inner.is(0, "HELLO") {
         redact_hello(&inner, inner_words);
     } else if inner.is(0, "AUTH") || inner.is(0, "DOT.WITH") {
-        // A DOT.WITH that is still one cannot be understood: nobody knows what it was to be.
+        // This `DOT.WITH` did not parse, so any argument may be a password.
         inner_words.iter_mut().skip(1).for_each(|word| *word = REDACTED);
     }
     words
 }
 
-/// Passwords stand where HELLO takes them; where it cannot be understood, anything may be one.
+/// Redacts the credentials of a `HELLO`, and everything from the first argument that does not parse.
 fn redact_hello(hello: &Arguments<'_>, words: &mut [&[u8]]) {
     let mut at = if hello.get(1).iter().all(u8::is_ascii_digit) { 2 } else { 1 };
     while at < words.len() {

@@ -1,7 +1,7 @@
-//! What clients' commands do where their keys are coordinated: the server's side of [`replica::Procedures`].
+//! Executes calls on the coordinator of their keys: the server's side of [`replica::Procedures`].
 //!
-//! A command that decides by what it sees - `APPEND`, `SET .. NX`, `LPOP` - and a transaction travel to the node that
-//! coordinates their keys, and are carried out there as one atomic batch. What they tell the client travels back.
+//! Conditional commands (`APPEND`, `SET .. NX`, `LPOP`) and transactions are forwarded to the coordinator, which
+//! executes each as one atomic batch and returns the reply.
 
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
@@ -26,19 +26,19 @@ use crate::request::arguments::Arguments;
 use crate::request::call::{Call, Conditions, Plain};
 use crate::resp::Reply;
 
-/// For how long keys of a sweep are looked at in a row, but for the last of them: clients wait meanwhile.
+/// The time after which a page of a coverage query ends, once its current key is done. Clients wait meanwhile.
 const PAGE_TIME: Duration = Duration::from_millis(2);
 
-/// The procedures of a node.
+/// The [`Procedures`] that execute a node's commands.
 #[derive(Clone)]
 pub struct Commands {
     node: Weak<Node>,
-    /// Looked at for every write.
+    /// Held directly, because every write checks it.
     notifications: Arc<Notifications>,
 }
 
 impl Commands {
-    /// Those of this node.
+    /// Creates the procedures of this node.
     #[must_use]
     pub fn of(node: &Arc<Node>) -> Self {
         Self { node: Arc::downgrade(node), notifications: Arc::clone(&node.notifications) }
@@ -99,7 +99,7 @@ impl Procedures for Commands {
     }
 }
 
-/// Carries an encoded call out, and encodes what it said.
+/// Executes an encoded call, and encodes its reply.
 fn reply_to(call: &[u8], keys: &mut Keys<'_, '_>, node: &Arc<Node>) -> Result<Vec<u8>, Failure> {
     let reply = if let Ok(Plain::Command(words)) = postcard::from_bytes(call) {
         (reentry().execute)(&Arguments::travelled(&words), keys, node)?
@@ -118,7 +118,7 @@ fn execute(
 ) -> Result<Reply, Failure> {
     match call {
         Call::OnBehalfOf { user, rights, call } => {
-            // A call within a call is one of the node's own, and so never on behalf of two.
+            // A call is made on behalf of at most one user, so nesting is refused.
             let rights = Rights::parse(&rights.0).filter(|_| asker.is_none()).ok_or(Failure::NotUnderstood)?;
             let call = postcard::from_bytes(&call.0).map_err(|_| Failure::NotUnderstood)?;
             execute(&call, Some(&User::with_rights(user, rights)), keys, node)
@@ -183,10 +183,10 @@ fn forget(
     Ok(Reply::Integer(1))
 }
 
-/// Answers a request from the keys at hand: what a command within a transaction asks.
+/// Answers a request from the local keys, for a command inside a transaction or script.
 ///
 /// # Errors
-/// [`Failure::Store`]: nothing of the batch may stay.
+/// [`Failure::Store`]: the batch must be rolled back.
 pub(crate) fn answer(request: &Request, keys: &mut Keys<'_, '_>, node: &Arc<Node>) -> Result<Answer, Failure> {
     if request.partition != keys.partition() {
         return Ok(Answer::Failed(Failure::NotOfOneKey));
@@ -217,7 +217,7 @@ pub(crate) fn answer(request: &Request, keys: &mut Keys<'_, '_>, node: &Arc<Node
 }
 
 impl Node {
-    /// Does a job at every key of the cluster.
+    /// Runs a job on every key of the cluster.
     pub(crate) async fn execute(
         self: &Arc<Self>,
         job: &Job,
@@ -238,7 +238,7 @@ impl Node {
     }
 }
 
-/// The members of a sorted set, with scores, that a `ZRANGE` of these arguments would show.
+/// Returns the members and scores that a `ZRANGE` with these arguments selects.
 ///
 /// # Errors
 /// As [`execute`].

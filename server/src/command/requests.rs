@@ -1,4 +1,4 @@
-//! What commands ask of the replicas, and what they refuse to ask.
+//! Builds the requests that commands send to the replicas, with their quorums and the reads before conditional writes.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -26,7 +26,7 @@ pub(super) fn request(session: &Session, node: &Node, key: &[u8], operation: Ope
     request_with(session.quorums, node, key, operation)
 }
 
-/// A request with these quorums, once the session is out of reach.
+/// Builds a request from chosen quorums, for steps that no longer have the session.
 pub(super) fn request_with(chosen: Quorums, node: &Node, key: &[u8], operation: Operation) -> Request {
     let (config, chosen) = (&node.config, node.buckets.fill_in(chosen, key));
     let or = |own: Option<u8>, setting: &Setting| own.or(u8::try_from(setting.get()).ok().filter(|n| *n > 0));
@@ -46,15 +46,15 @@ pub(super) fn request_with(chosen: Quorums, node: &Node, key: &[u8], operation: 
     Request { quorum, timeout_ms, ..Request::new(node.slots.partition_of(key), key, operation) }
 }
 
-/// A request of which the client is told values only.
+/// Marks a request whose reply exposes only values, and no dots.
 pub(super) fn of_values(request: Request) -> Request {
     Request { tells: Exposure::Values, ..request }
 }
 
-/// Has a command carried out where its keys are coordinated.
+/// Forwards a command to the coordinator of its keys.
 pub(super) fn call(arguments: &Arguments<'_>, session: &Session, node: &Arc<Node>) -> Step {
     let places = find(arguments.get(0)).map_or(NO_KEYS, |command| command.keys);
-    // Of a pair without its end the key might be anything.
+    // In an incomplete list of pairs, the keys cannot be identified.
     if places == PAIRS && arguments.len().is_multiple_of(2) {
         return Reply::wrong_number_of_arguments(&arguments.text(0).to_ascii_lowercase()).into();
     }
@@ -73,11 +73,11 @@ pub(super) fn call(arguments: &Arguments<'_>, session: &Session, node: &Arc<Node
     }
     let named = keys.iter().try_for_each(|key| check_name(node, key));
     let all = named.and_then(|()| arguments.skip(1).try_for_each(|argument| check_value(node, argument)));
-    // What stands in the first place of a script's call is its text.
+    // A script's first argument is its source, not a key.
     let is_script = places == KeySpec::Scripted;
     match all.and_then(|()| if is_script { Ok(()) } else { check_cells(arguments) }) {
         Ok(()) => {
-            // What is permitted has been looked at, but for what a script will do.
+            // Permissions were already checked, except for the commands that a script will call.
             let what = if is_script {
                 Call::Command(arguments.to_kept()).on_behalf_of(&session.user).to_write()
             } else {
@@ -89,24 +89,24 @@ pub(super) fn call(arguments: &Arguments<'_>, session: &Session, node: &Arc<Node
     }
 }
 
-/// Has a command of one key that only looks carried out where the key is coordinated, on what enough owners have
-/// together: what the key has need not travel.
+/// Runs a read-only command on its key's coordinator, against the merged state of a read quorum. Only the reply travels
+/// back, not the key's contents.
 pub(super) fn look(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
     look_at(arguments.get(1), arguments, session, node)
 }
 
-/// The same of one whose key stands elsewhere.
+/// Like [`look`], for a command whose key is not its first argument.
 pub(super) fn look_at(key: &[u8], arguments: &Arguments<'_>, session: &Session, node: &Arc<Node>) -> Step {
     let reads = Read::Call(encode_command(arguments));
     read(session, node, key, reads, |found| call::said(&found.said.0))
 }
 
-/// Has a call carried out where a key is coordinated, that looks at no other.
+/// Sends a call that involves only `key` to that key's coordinator.
 pub(super) fn call_at(key: &[u8], what: &Call, asker: &RequestOptions, node: &Node) -> Step {
     call_on(&[key], key, what.to_write(), asker, node)
 }
 
-/// The same, looking at these keys.
+/// Sends a call that involves `keys` to the coordinator of `key`.
 pub(super) fn call_on(keys: &[&[u8]], key: &[u8], what: Write, asker: &RequestOptions, node: &Node) -> Step {
     let (last, noted) = (asker.last_write.clone(), key.to_vec());
     let asked = request_with(asker.quorums, node, key, Operation::Write(what));
@@ -119,15 +119,14 @@ pub(super) fn call_on(keys: &[&[u8]], key: &[u8], what: Write, asker: &RequestOp
         None => Reply::Null.into(),
     });
     let reads = reads_first(asker.quorums, node, key);
-    // Most commands come this way: what need not be asked first is not copied.
+    // The common path: without a preliminary read, the keys need not be copied.
     match node.config.conditional_quorum.get() {
         0 if reads.is_none() && node.sees_owner(asked.partition) => Step::Ask(vec![asked], finish),
         _ => decide(vec![Deciding { asked, keys: keys.iter().map(|key| key.to_vec()).collect(), reads }], node, finish),
     }
 }
 
-/// With how many nodes its keys are read before a command that reads and writes is carried out by one of them, if somebody
-/// has chosen that.
+/// Returns the quorum with which a conditional command first reads its keys, if the client or a bucket chose one.
 pub(super) fn reads_first(chosen: Quorums, node: &Node, key: &[u8]) -> Option<Quorum> {
     let Quorums { r, pr, kind, write_back, .. } = node.buckets.fill_in(chosen, key);
     let wants = pr.is_some() || r.is_some_and(|nodes| nodes > 1) || write_back;
@@ -135,18 +134,19 @@ pub(super) fn reads_first(chosen: Quorums, node: &Node, key: &[u8]) -> Option<Qu
     wants.then_some(Quorum { nodes: r, owners: pr, on_disk: None, kind, write_back })
 }
 
-/// A request that decides by what is there.
+/// A conditional request, whose effect depends on the current values.
 pub(super) struct Deciding {
     pub(super) asked: Request,
-    /// The keys it looks at.
+    /// The keys that it reads.
     pub(super) keys: Vec<Vec<u8>>,
-    /// With how many nodes, if that was chosen.
+    /// The quorum for reading them first, if one was chosen.
     pub(super) reads: Option<Quorum>,
 }
 
-/// Carries out what decides by what is there: by what its coordinator has; or, if `conditional-quorum` says so, by what a
-/// majority of the owners have together, and not at all without them. Where no owner answers, what is not found may be there
-/// all the same: then it decides nothing.
+/// Sends conditional requests, after any reads that they need.
+///
+/// By default they use the coordinator's copy. With `conditional-quorum` they use the merged state of a majority of
+/// owners, and fail without one. If no owner is reachable, a key that is not found may still exist, so they fail.
 pub(super) fn decide(deciding: Vec<Deciding>, node: &Node, finish: Finish) -> Step {
     let (mut requests, mut looks, mut of) = (Vec::with_capacity(deciding.len()), Vec::new(), Vec::new());
     for (place, Deciding { mut asked, keys, reads }) in deciding.into_iter().enumerate() {
@@ -171,8 +171,8 @@ pub(super) fn decide(deciding: Vec<Deciding>, node: &Node, finish: Finish) -> St
     )
 }
 
-/// Whoever carries the request out has to know all that was found, be it another one by then. Gives back why it cannot be
-/// decided, if it is so: of a collection, those that stand in for its owners know only what they were told.
+/// Requires the request's coordinator, which may change meanwhile, to have all events that the read found. Returns a
+/// failure if the request cannot proceed: stand-ins hold only the parts of a collection that were written to them.
 fn know(asked: &mut Request, answer: Answer, node: &Node) -> Option<Answer> {
     let Answer::Found(found) = answer else { return Some(answer) };
     let is_of_owners = found.receipt.nodes(Part::Owner).next().is_some();
@@ -183,14 +183,13 @@ fn know(asked: &mut Request, answer: Answer, node: &Node) -> Option<Answer> {
     None
 }
 
-/// The answer to a request that needs an owner of the partition, when none is in reach.
+/// Returns the answer to a request that needs an owner of the partition when none is reachable.
 pub(super) fn no_owner(partition: PartitionId, node: &Node) -> Answer {
     let silent = node.view().replicas(partition).serving.clone();
     Answer::Failed(Failure::NoQuorum { needed: 1, answered: Vec::new(), silent, may_take_effect: false })
 }
 
-/// What has to be asked of the owners before a request that decides by what is there, if anything has: one question for
-/// each key.
+/// Returns the reads that must precede a conditional request: one for each key, or none.
 fn look_first(
     asked: &mut Request,
     keys: &[Vec<u8>],
@@ -209,7 +208,7 @@ fn look_first(
         };
         return keys.into_iter().filter(|_| !is_known).map(look).collect();
     }
-    // As many owners as were to hold it, and a majority at least: fewer would be missed by the next who asks.
+    // The write quorum must consist of owners and be at least a majority, or the next conditional read could miss it.
     asked.quorum.owners = asked.quorum.owners.max(asked.quorum.nodes.take());
     asked.quorum.kind = QuorumKind::Strict;
     let quorum = Quorum {
@@ -228,7 +227,7 @@ fn look_first(
     keys.into_iter().map(look).collect()
 }
 
-/// Notes what several requests have written.
+/// Records several requests as the connection's last write.
 pub(super) fn note_all(last: &LastWrite, keys: Vec<Vec<u8>>, answers: &[Answer]) {
     let own = |answer: &Answer| match answer {
         Answer::Written(written) => written.own.context.clone(),
@@ -237,7 +236,7 @@ pub(super) fn note_all(last: &LastWrite, keys: Vec<Vec<u8>>, answers: &[Answer])
     last.note(keys.into_iter().zip(answers).map(|(key, answer)| (key, own(answer))).collect::<Vec<_>>());
 }
 
-/// What of a session a command needs that goes on when the session is out of reach.
+/// The parts of a session that a command's later steps need.
 #[derive(Clone)]
 pub(super) struct RequestOptions {
     pub(super) quorums: Quorums,
@@ -255,7 +254,7 @@ pub(super) fn everywhere(session: &Session, node: &Node, operation: &Operation) 
     PartitionId::all().take(node.slots.partitions().into()).map(at).collect()
 }
 
-/// The same for whoever asks again and again: what this node has of a partition will do.
+/// Builds a request for every partition with a quorum of one, so that frequent polls can be answered locally.
 pub(super) fn everywhere_nearby(session: &Session, node: &Node, operation: &Operation) -> Vec<Request> {
     let mut requests = everywhere(session, node, operation);
     requests.iter_mut().for_each(|request| request.quorum.nodes = Some(1));
@@ -291,7 +290,7 @@ fn ask(asked: Request, node: &Node, reply: impl FnOnce(Found) -> Reply + 'static
     ask_then(asked, node, move |found, _| reply(found).into())
 }
 
-/// Reads, and goes on with what is found.
+/// Sends a read, and continues with its result.
 pub(super) fn ask_then(asked: Request, node: &Node, then: impl FnOnce(Found, &Arc<Node>) -> Step + 'static) -> Step {
     if let Err(refused) = check_name(node, &asked.key) {
         return refused.into();
@@ -309,8 +308,7 @@ pub(super) fn ask_then(asked: Request, node: &Node, then: impl FnOnce(Found, &Ar
     })
 }
 
-/// Counts what reads have found, and tells of the keys that they have not, should somebody want to know: only then are
-/// there any.
+/// Counts hits and misses, and notifies `keymiss` for missing keys. `keys` may be empty if that event is not wanted.
 pub(super) fn tell_missed<'a>(keys: &[Vec<u8>], answers: impl IntoIterator<Item = &'a Answer>, node: &Node) {
     for (place, answer) in answers.into_iter().enumerate() {
         let Answer::Found(found) = answer else { continue };
@@ -321,8 +319,7 @@ pub(super) fn tell_missed<'a>(keys: &[Vec<u8>], answers: impl IntoIterator<Item 
     }
 }
 
-/// A read that makes sense for one type of key only, and of which the client is told values: neither a dot nor a
-/// context.
+/// Reads a key that must have type `kind`, for a reply that exposes only values, and no dot or context.
 pub(super) fn read_kind(
     session: &Session,
     node: &Node,
@@ -338,13 +335,13 @@ pub(super) fn read_kind(
     })
 }
 
-/// The live value of a cell as a plain read shows it.
+/// Returns the value of a cell's winning sibling as a reply.
 pub(super) fn shown(found: &Found, cell: &CellId) -> Reply {
     let value = found.cell(cell).and_then(|state| crdt::reading::winner(&state.live));
     value.map_or(Reply::Null, |value| Reply::bulk(value.into_owned()))
 }
 
-/// One that only looks at its key, and is carried out where that is.
+/// Builds the row of a read-only command that runs on its key's coordinator.
 pub(super) const fn read_on_coordinator(
     name: &'static str,
     arity: i64,

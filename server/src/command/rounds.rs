@@ -11,11 +11,11 @@ use crate::node::budget::Budget;
 use crate::node::mailbox::{ToWorker, worker_of};
 use crate::request::session_clock::{AT_ONCE, Seen};
 
-/// How many writes with replies of any size one command has in flight. Their replies are never dropped, so this bounds
-/// how far they exceed the budget.
+/// The maximum number of writes with replies of any size that one command has in flight. Their replies are never
+/// dropped, so this bounds how far they exceed the budget.
 const CALLS_AT_ONCE: usize = 8;
 
-/// How many of these requests are sent before their answers are awaited.
+/// Returns how many of these requests to send before awaiting their answers.
 pub(crate) fn window(requests: &[Request]) -> usize {
     let may_say_much = |request: &Request| matches!(&request.operation, Operation::Write(write) if !only_adds(write));
     if requests.len() > CALLS_AT_ONCE && requests.iter().any(may_say_much) { CALLS_AT_ONCE } else { AT_ONCE }
@@ -49,7 +49,7 @@ impl Budget {
 }
 
 impl Seen {
-    /// Asks everything that a command has to ask, [some of it at a time](AT_ONCE).
+    /// Sends all of a command's requests, [a window at a time](AT_ONCE), and returns their answers.
     pub async fn ask_all(seen: Option<&Self>, node: &Node, requests: Vec<Request>) -> Vec<Answer> {
         Budget::of(node).ask_all(seen, node, requests).await.0
     }

@@ -1,5 +1,6 @@
-//! EVAL: a Lua script where its keys are coordinated, all of them in one slot; what it writes is one atomic batch, and
-//! that is what the other replicas are told, not the script.
+//! `EVAL` and `SCRIPT`: Lua scripts that run on the coordinator of their keys, which must share a slot.
+//!
+//! A script's writes form one atomic batch. The other replicas receive that batch, not the script.
 
 pub(super) mod functions;
 mod interpreter;
@@ -37,18 +38,18 @@ const EVAL: &[&str] = &["write", "denyoom", "noscript"];
 const EVAL_RO: &[&str] = &["readonly", "noscript"];
 
 pub(super) static COMMANDS: &[Command] = &[
-    on_connection("EVAL", -3, EVAL, KEYS, GROUP, "Carries out a Lua script where its keys are.", eval)
+    on_connection("EVAL", -3, EVAL, KEYS, GROUP, "Runs a Lua script on its keys' coordinator.", eval)
         .and_on_coordinator(eval_on_coordinator)
         .access(KeyAccess::All(Access::BOTH))
         .categories(&["scripting", "slow"]),
-    on_connection("EVALSHA", -3, EVAL, KEYS, GROUP, "Carries out a script this node knows.", evalsha)
+    on_connection("EVALSHA", -3, EVAL, KEYS, GROUP, "Runs a script from this node's cache.", evalsha)
         .access(KeyAccess::All(Access::BOTH))
         .categories(&["scripting", "slow"]),
-    on_connection("EVAL_RO", -3, EVAL_RO, KEYS, GROUP, "As EVAL; the script may write nothing.", eval)
+    on_connection("EVAL_RO", -3, EVAL_RO, KEYS, GROUP, "Runs a read-only Lua script.", eval)
         .and_on_coordinator(eval_on_coordinator)
         .access(KeyAccess::All(Access::READ))
         .categories(&["scripting", "slow"]),
-    on_connection("EVALSHA_RO", -3, EVAL_RO, KEYS, GROUP, "As EVALSHA; the script may write nothing.", evalsha)
+    on_connection("EVALSHA_RO", -3, EVAL_RO, KEYS, GROUP, "Runs a cached script read-only.", evalsha)
         .access(KeyAccess::All(Access::READ))
         .categories(&["scripting", "slow"]),
     on_connection(
@@ -57,7 +58,7 @@ pub(super) static COMMANDS: &[Command] = &[
         &["noscript", ANYWHERE],
         NO_KEYS,
         GROUP,
-        "LOAD, EXISTS, FLUSH: scripts this node knows.",
+        "Manages this node's script cache: LOAD, EXISTS, FLUSH.",
         script,
     )
     .subcommands(subcommands::SCRIPT),
@@ -68,7 +69,7 @@ fn eval(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> S
     call_script(arguments, session, node)
 }
 
-/// The coordinator need not know the script: it is sent along.
+/// Sends the script's source with the call, because the coordinator may not have it cached.
 fn evalsha(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
     let mut list = arguments.to_kept();
     bring_source(&mut list, node);
@@ -107,7 +108,7 @@ pub(super) fn with_time_to_run(step: Step, node: &Node) -> Step {
     Step::Ask(requests, Box::new(|answers, node| with_time_to_run(finish(answers, node), node)))
 }
 
-/// Makes an `EVAL` of an `EVALSHA` or `FCALL`, if this node knows the script, or the function.
+/// Rewrites an `EVALSHA` or `FCALL` as an `EVAL`, if this node knows the script or function.
 fn bring_source(command: &mut [ByteString], node: &Node) {
     functions::bring_library(command, node);
     if let [name, script, ..] = command
@@ -119,9 +120,9 @@ fn bring_source(command: &mut [ByteString], node: &Node) {
     }
 }
 
-/// How long the source is that goes along with a command that names it.
+/// Returns the length of the source that is sent with an `EVALSHA` or `FCALL`.
 pub(crate) fn source_bytes(arguments: &Arguments<'_>, node: &Node) -> usize {
-    // One within one within one is refused.
+    // A nested `DOT.WITH` is refused, so one level is enough.
     let inner = options::inner(arguments);
     let arguments = inner.as_ref().unwrap_or(arguments);
     let (name, named) = (arguments.get(0), arguments.get(1));

@@ -26,37 +26,36 @@ use crate::request::step::Step;
 use crate::resp::Reply;
 use crate::telemetry::latency::Family;
 
-/// A command carried out where its connection is: it asks the replicas, once or several times.
+/// A handler that runs on the connection's node, and sends one or more rounds of requests to the replicas.
 type OnConnection = fn(&Arguments<'_>, &mut Session, &Arc<Node>) -> Step;
 
-/// A command carried out where its keys are coordinated, all of them in one slot: it decides by what it sees there, in
-/// one atomic batch.
+/// A handler that runs on the coordinator of its keys, all in one slot. It reads and writes in one atomic batch.
 pub(super) type OnCoordinator = fn(&Arguments<'_>, &mut Keys<'_, '_>, &Arc<Node>) -> Done;
 
 type Destination = for<'a> fn(&Arguments<'a>) -> Option<&'a [u8]>;
 
-/// Where a command's keys stand.
+/// The positions of a command's key arguments.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum KeySpec {
-    /// From the first place to the last (negative from the end), by a step; all 0: it has none.
+    /// First position, last position (negative counts from the end) and step. All are 0 if there are no keys.
     Fixed(i64, i64, i64),
-    /// Those of the command within it.
+    /// The keys of the command that `DOT.WITH` wraps.
     Inner,
-    /// As many as the second argument says, perhaps none, behind it.
+    /// The second argument is the number of keys that follow it, which may be 0.
     Scripted,
-    /// The first half of what stands behind the word STREAMS.
+    /// The first half of the arguments after `STREAMS`.
     Streams,
-    /// As many as an argument says, behind it; perhaps one more in the first place.
+    /// One argument is the number of keys that follow it. The first argument may be a key too.
     Counted {
-        /// Where their number stands.
+        /// The position of the key count.
         number: usize,
-        /// Is the first argument a key as well?
+        /// Whether the first argument is also a key.
         first: bool,
     },
 }
 
 impl KeySpec {
-    /// First, last, step, as far as they are fixed.
+    /// Returns the first position, last position and step of the keys at fixed positions.
     pub(super) fn fixed(self) -> (i64, i64, i64) {
         match self {
             KeySpec::Fixed(first, last, step) => (first, last, step),
@@ -65,12 +64,12 @@ impl KeySpec {
         }
     }
 
-    /// The keys among the arguments.
+    /// Returns the keys among the arguments.
     pub(super) fn of<'a>(self, arguments: &Arguments<'a>) -> Result<Vec<&'a [u8]>, Reply> {
         let len = arguments.len();
         match self {
             KeySpec::Inner => match options::inner(arguments) {
-                // One within one within one, and so on, ends here: it does not nest.
+                // `DOT.WITH` does not nest, so the recursion ends here.
                 Some(inner) => match find(inner.get(0)).map(|command| command.keys) {
                     None | Some(KeySpec::Inner) => Ok(Vec::new()),
                     Some(places) => places.of(&inner),
@@ -84,7 +83,7 @@ impl KeySpec {
             }
             KeySpec::Streams => {
                 let mut at = 1;
-                // A group may be called so as well.
+                // A group or consumer may also be named STREAMS.
                 while at < len && !arguments.is(at, "STREAMS") {
                     at += match () {
                         () if arguments.is(at, "GROUP") => 3,
@@ -115,21 +114,21 @@ impl KeySpec {
     }
 }
 
-/// One command.
+/// The specification and handlers of one command.
 pub struct Command {
-    /// Its name, in capitals.
+    /// The name, in upper case.
     pub name: &'static str,
-    /// How many arguments, its name among them; negative: at least so many.
+    /// The number of arguments, including the name. A negative number is a minimum.
     pub arity: i64,
-    /// What COMMAND says of it.
+    /// The flags, as `COMMAND` reports them, and some internal ones.
     pub flags: &'static [&'static str],
-    /// Where its keys stand.
+    /// The positions of the keys.
     pub keys: KeySpec,
-    /// The family.
+    /// The group that `COMMAND DOCS` reports.
     pub group: &'static str,
-    /// The same, as its times are counted.
+    /// The group under which latencies are recorded.
     pub(crate) family: Family,
-    /// What it does, in a line.
+    /// A one-line description, for `COMMAND DOCS`, `HELP` and the command reference.
     pub summary: &'static str,
     bits: Flags,
     pub(crate) subcommands: &'static [Subcommand],
@@ -144,7 +143,7 @@ pub struct Command {
 }
 
 impl Command {
-    /// One that begins where its connection is, and may have the rest done where its keys are coordinated.
+    /// Adds a coordinator handler to a command that starts on the connection.
     pub(super) const fn and_on_coordinator(self, run: OnCoordinator) -> Self {
         Self { on_coordinator: Some(run), ..self }
     }
@@ -168,7 +167,7 @@ impl Command {
         Self { access, ..self }
     }
 
-    /// Says how to find the key that it stores its result in.
+    /// Sets the function that finds the command's destination key.
     pub(super) const fn stores(self, destination: Destination) -> Self {
         Self { destination, ..self }
     }
@@ -178,25 +177,25 @@ impl Command {
         Self { events, ..self }
     }
 
-    /// Does it take so many arguments, its name among them?
+    /// Returns whether the command accepts this many arguments, including its name.
     pub(super) fn takes(&self, given: usize) -> bool {
         takes(self.arity, given)
     }
 
-    /// The keys among its arguments, that where it puts its result among them.
+    /// Returns the keys among the arguments, including any destination key.
     pub(super) fn keys_in<'a>(&self, arguments: &Arguments<'a>) -> Result<Vec<&'a [u8]>, Reply> {
         let mut keys = self.keys.of(arguments)?;
         keys.extend((self.destination)(arguments));
         Ok(keys)
     }
 
-    /// Has it to do with the node that is asked, and no keys? What looks at all keys has something to do with them where
-    /// they are together.
+    /// Returns whether the command concerns the client's own node rather than keys. A command on all keys counts as
+    /// having keys if the cluster has one slot.
     pub(super) fn is_of_its_node(&self, node: &Node) -> bool {
         self.keys == NO_KEYS && !self.has(Flags::ANYWHERE) && !(self.has(Flags::ALL_KEYS) && node.slots.are_one())
     }
 
-    /// Are there keys of it that stand at no fixed place?
+    /// Returns whether any key has no fixed position.
     pub(super) fn has_movable_keys(&self) -> bool {
         !matches!(self.keys, KeySpec::Fixed(..)) || self.has(Flags::MOVABLE_KEYS)
     }
@@ -205,7 +204,7 @@ impl Command {
         self.bits.has(flag)
     }
 
-    /// Does it write, or tell others something?
+    /// Returns whether the command writes or publishes.
     pub(super) fn changes_something(&self) -> bool {
         self.has(Flags::WRITE) || self.has(Flags::PUBLISHES)
     }
@@ -263,14 +262,14 @@ const fn row(
     }
 }
 
-/// It asks in several rounds, or everywhere: what the connection sent before is answered first, and what follows waits
-/// for it.
+/// Marks a command that takes several rounds or asks every partition. It waits for the connection's earlier commands,
+/// and later ones wait for it.
 pub(super) const IN_TURN: &str = "in-turn";
 
-/// It may be part of a transaction though it has no key.
+/// Marks a command that has no key but may be part of a transaction.
 pub(super) const ANYWHERE: &str = "anywhere";
 
-/// It looks at all keys.
+/// Marks a command that reads all keys.
 pub(super) const ALL: &str = "all-keys";
 pub(super) const READ: &[&str] = &["readonly"];
 pub(super) const READ_IN_TURN: &[&str] = &["readonly", IN_TURN];
@@ -287,30 +286,30 @@ pub(super) const TWO_KEYS: KeySpec = KeySpec::Fixed(1, 2, 1);
 pub(super) const SECOND: KeySpec = KeySpec::Fixed(2, 2, 1);
 pub(super) const ALL_KEYS: KeySpec = KeySpec::Fixed(1, -1, 1);
 
-/// `numkeys key ..` behind the command's name.
+/// `numkeys key ..` right after the command's name.
 pub(super) const COUNTED: KeySpec = KeySpec::Counted { number: 1, first: false };
 
-/// The same behind one argument more.
+/// `numkeys key ..` after one other argument.
 pub(super) const COUNTED_LATER: KeySpec = KeySpec::Counted { number: 2, first: false };
 pub(super) const ALL_BUT_LAST: KeySpec = KeySpec::Fixed(1, -2, 1);
 pub(super) const PAIRS: KeySpec = KeySpec::Fixed(1, -1, 2);
 
-/// Are these so many arguments?
+/// Returns whether `given` arguments satisfy `arity`.
 pub(super) fn takes(arity: i64, given: usize) -> bool {
     let given = given as i64;
     if arity >= 0 { given == arity } else { given >= -arity }
 }
 
-/// Why a command cannot be part of a transaction.
+/// Returns the error for a keyless command in a transaction or script.
 pub(super) fn keyless(command: &Command) -> Reply {
     Reply::error(format!(
-        "ERR {} has no key, and transactions and scripts are carried out where their keys are: send it by itself",
+        "ERR {} has no key, and transactions and scripts run on their keys' coordinator: send it by itself",
         command.name
     ))
 }
 
-/// The release of Redis whose clients' expectations are met.
+/// The Redis version that the server reports to clients.
 pub(crate) const REDIS_VERSION: &str = "7.2.4";
 
-/// The same, a byte for each part.
+/// [`REDIS_VERSION`] with one byte for each part.
 pub(crate) const REDIS_VERSION_NUMBER: u32 = 0x0007_0204;

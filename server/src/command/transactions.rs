@@ -1,5 +1,6 @@
-//! MULTI and EXEC: the commands of one slot as one atomic batch, where its keys are coordinated. Those of several:
-//! [`across`].
+//! `MULTI`, `EXEC` and `WATCH`. A transaction within one slot runs as one atomic batch on its coordinator.
+//!
+//! [`cross_slot`] handles transactions over several slots.
 
 mod cross_slot;
 
@@ -26,34 +27,34 @@ use crate::request::session::{Session, Transaction, Watched};
 use crate::request::step::Step;
 use crate::resp::Reply;
 
-/// How large the commands of a transaction may be together.
+/// The maximum total size of a transaction's commands.
 const TRANSACTION_BYTES: usize = 64 * 1024 * 1024;
-/// How many there may be.
+/// The maximum number of commands in a transaction.
 const TRANSACTION_COMMANDS: usize = 65_536;
 
 const FLAGS: &[&str] = &["noscript", "loading", "stale", "fast", "no-queue"];
 const FLAGS_IN_TURN: &[&str] = &["noscript", "loading", "stale", "fast", "no-queue", IN_TURN];
 
 pub(super) static COMMANDS: &[Command] = &[
-    on_connection("MULTI", 1, FLAGS, NO_KEYS, "transactions", "Gathers what follows until EXEC.", multi),
+    on_connection("MULTI", 1, FLAGS, NO_KEYS, "transactions", "Starts queueing commands for EXEC.", multi),
     on_connection(
         "EXEC",
         1,
         FLAGS_IN_TURN,
         NO_KEYS,
         "transactions",
-        "Carries out what was gathered, as one atomic batch.",
+        "Executes the queued commands, atomically if their keys are in one slot.",
         exec,
     )
     .categories(&["transaction", "slow"]),
-    on_connection("DISCARD", 1, FLAGS, NO_KEYS, "transactions", "Forgets what was gathered.", discard),
+    on_connection("DISCARD", 1, FLAGS, NO_KEYS, "transactions", "Drops the queued commands.", discard),
     on_connection(
         "WATCH",
         -2,
         FLAGS,
         ALL_KEYS,
         "transactions",
-        "Lets EXEC do nothing if these keys have changed by then.",
+        "Makes EXEC do nothing if any of these keys has changed by then.",
         watch,
     )
     .access(KeyAccess::All(Access::NONE)),
@@ -63,7 +64,7 @@ pub(super) static COMMANDS: &[Command] = &[
         &["fast", "noscript", ANYWHERE],
         NO_KEYS,
         "transactions",
-        "Forgets what was watched.",
+        "Stops watching all keys.",
         unwatch,
     ),
 ];
@@ -77,7 +78,7 @@ fn multi(_: &Arguments<'_>, session: &mut Session, _: &Arc<Node>) -> Step {
     Reply::ok().into()
 }
 
-/// Keeps a command for EXEC.
+/// Queues a command for `EXEC`.
 pub(super) fn queue(command: &Command, arguments: &Arguments<'_>, session: &mut Session, node: &Node) -> Reply {
     let Some(transaction) = &mut session.transaction else { return Reply::error("ERR not in a transaction") };
     if command.name == "DOT.WITH" {
@@ -85,7 +86,7 @@ pub(super) fn queue(command: &Command, arguments: &Arguments<'_>, session: &mut 
         if let Err(refused) = with_options(arguments) {
             return refused;
         }
-        return Reply::error("ERR DOT.WITH counts for a whole transaction: DOT.WITH .. EXEC");
+        return Reply::error("ERR DOT.WITH applies to a whole transaction: use DOT.WITH .. EXEC");
     }
     if command.is_of_its_node(node) {
         transaction.is_broken = true;
@@ -96,7 +97,7 @@ pub(super) fn queue(command: &Command, arguments: &Arguments<'_>, session: &mut 
         transaction.is_broken = true;
         transaction.commands.clear();
         return Reply::error(format!(
-            "ERR a transaction takes up to {TRANSACTION_COMMANDS} commands of {TRANSACTION_BYTES} bytes together"
+            "ERR a transaction takes up to {TRANSACTION_COMMANDS} commands and {TRANSACTION_BYTES} bytes in total"
         ));
     }
     transaction.commands.push(arguments.to_kept());
@@ -104,13 +105,13 @@ pub(super) fn queue(command: &Command, arguments: &Arguments<'_>, session: &mut 
     Reply::status("QUEUED")
 }
 
-/// An EXEC that is wrong itself ends the transaction.
+/// Discards the transaction because the `EXEC` itself was refused.
 pub(super) fn give_up(refused: &Reply, session: &mut Session) -> Reply {
     session.end_transaction();
     session.watched = Rc::default();
     let why = match refused {
         Reply::Error(text) => text.strip_prefix("ERR ").unwrap_or(text),
-        _ => "it cannot be carried out",
+        _ => "it cannot be executed",
     };
     Reply::error(format!("EXECABORT Transaction discarded because of: {why}"))
 }
@@ -165,7 +166,7 @@ fn interleave(reply: Reply, answered: Vec<(usize, Reply)>) -> Reply {
 fn send(commands: Vec<Vec<ByteString>>, watched: &Watched, session: &mut Session, node: &Arc<Node>) -> Step {
     let keys = match keys_of(&commands, watched, node) {
         Ok(keys) => keys,
-        // What is watched guards what is in its slot.
+        // `WATCH` guards only its own slot, so it rules out a cross-slot transaction.
         Err(_) if watched.is_empty() && node.config.cross_slot.get() > 0 => {
             return cross_slot::exec(commands, session, node).unwrap_or_else(Step::Reply);
         }
@@ -177,7 +178,7 @@ fn send(commands: Vec<Vec<ByteString>>, watched: &Watched, session: &mut Session
     let Some(watched) = watched.known() else {
         return Reply::error("EXECABORT Transaction discarded: a watched key could not be read.").into();
     };
-    // Without any key, any place will do.
+    // Without keys, any coordinator will do.
     let keys: Vec<&[u8]> = keys.iter().map(Vec::as_slice).collect();
     let at = keys.first().copied().unwrap_or_default();
     let call = Call::Transaction { watched, commands }.on_behalf_of(&session.user);
@@ -193,7 +194,7 @@ fn keys_of(commands: &[Vec<ByteString>], watched: &Watched, node: &Node) -> Resu
             if looks_elsewhere(&arguments, node) {
                 return Err(Reply::cross_slot());
             }
-            // What is wrong with its arguments is said by the command itself.
+            // The command itself reports bad arguments.
             keys.extend(command.keys_in(&arguments).unwrap_or_default().into_iter().map(<[u8]>::to_vec));
         }
     }

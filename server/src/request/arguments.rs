@@ -1,4 +1,4 @@
-//! The arguments of a command, and what can be asked of each.
+//! The arguments of a command, with accessors that parse them.
 
 use std::sync::Arc;
 
@@ -11,11 +11,11 @@ use crate::resp::{Reply, Scanner, parse_integer};
 
 #[derive(Clone, Copy)]
 enum Source<'a> {
-    /// As they came in, in the connection's buffer.
+    /// Borrowed from the connection's read buffer.
     Read(&'a Scanner, &'a [u8]),
-    /// As they were kept.
+    /// Owned copies, such as those of a queued command.
     Kept(&'a [ByteString]),
-    /// As they came to where they are carried out.
+    /// Borrowed from an encoded call, on the coordinator.
     Travelled(&'a [&'a Bytes]),
 }
 
@@ -28,36 +28,36 @@ pub struct Arguments<'a> {
 }
 
 impl<'a> Arguments<'a> {
-    /// The arguments the scanner has just found in these bytes.
+    /// Wraps the arguments that the scanner has just found in `bytes`.
     #[must_use]
     pub fn new(scanner: &'a Scanner, bytes: &'a [u8]) -> Self {
         Self { source: Source::Read(scanner, bytes), from: 0, asker: None }
     }
 
-    /// Arguments that were kept.
+    /// Wraps a list of owned arguments.
     #[must_use]
     pub fn kept(list: &'a [ByteString]) -> Self {
         Self { source: Source::Kept(list), from: 0, asker: None }
     }
 
-    /// Arguments as they came to where they are carried out.
+    /// Wraps the arguments of a decoded call.
     #[must_use]
     pub(crate) fn travelled(list: &'a [&'a Bytes]) -> Self {
         Self { source: Source::Travelled(list), from: 0, asker: None }
     }
 
-    /// The same, on behalf of somebody who may not do everything.
+    /// Sets the restricted user whose permissions apply to the command.
     #[must_use]
     pub fn on_behalf_of(self, asker: Option<&'a Arc<User>>) -> Self {
         Self { asker, ..self }
     }
 
-    /// On whose behalf, where it is not the node's own.
+    /// Returns the user whose permissions apply, or `None` if the command is unrestricted.
     pub(crate) fn asker(&self) -> Option<&'a Arc<User>> {
         self.asker
     }
 
-    /// How many.
+    /// Returns the number of arguments, including the name.
     #[must_use]
     pub fn len(&self) -> usize {
         let all = match self.source {
@@ -68,13 +68,13 @@ impl<'a> Arguments<'a> {
         all - self.from
     }
 
-    /// An empty line is no command.
+    /// Returns whether there are no arguments, as for an empty line.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
 
-    /// One of them; nothing beyond the last.
+    /// Returns the argument at `index`, or an empty slice past the end.
     #[must_use]
     #[inline]
     pub fn get(&self, index: usize) -> &'a [u8] {
@@ -87,18 +87,18 @@ impl<'a> Arguments<'a> {
         }
     }
 
-    /// Those from `index` on.
+    /// Iterates over the arguments from `index` on.
     pub fn skip(&self, index: usize) -> impl Iterator<Item = &'a [u8]> + '_ {
         (index..self.len()).map(|index| self.get(index))
     }
 
-    /// A command within a command.
+    /// Returns the arguments from `index` on, as a nested command.
     #[must_use]
     pub fn after(&self, index: usize) -> Self {
         Self { from: self.from + index, ..*self }
     }
 
-    /// To be kept.
+    /// Copies the arguments into an owned list.
     #[must_use]
     pub fn to_kept(&self) -> Vec<ByteString> {
         self.skip(0).map(ByteString::from).collect()
@@ -112,7 +112,7 @@ impl<'a> Arguments<'a> {
         String::from_utf8_lossy(self.get(index)).into_owned()
     }
 
-    /// The word in capitals, for matching.
+    /// Returns an argument in upper case, for matching keywords.
     pub(crate) fn word(&self, index: usize) -> String {
         self.text(index).to_ascii_uppercase()
     }
@@ -125,14 +125,14 @@ impl<'a> Arguments<'a> {
         parse_float(self.get(index)).ok_or_else(|| Reply::not_a_float().into())
     }
 
-    /// An integer that must not be negative; one error text for whatever else it is.
+    /// Parses a non-negative integer. Anything else gives the error `otherwise`.
     pub(crate) fn natural(&self, index: usize, otherwise: &str) -> Result<u64, Refused> {
         let number = parse_integer(self.get(index)).and_then(|number| u64::try_from(number).ok());
         number.ok_or_else(|| Reply::error(otherwise).into())
     }
 }
 
-/// A number as Redis reads doubles: what C's `strtod` takes whole, without blanks and not-a-number.
+/// Parses a double as Redis does: the whole text must be a number for C's `strtod`, without blanks, and not NaN.
 #[must_use]
 pub(crate) fn parse_float(bytes: &[u8]) -> Option<f64> {
     let text = std::str::from_utf8(bytes).ok()?;
@@ -141,7 +141,7 @@ pub(crate) fn parse_float(bytes: &[u8]) -> Option<f64> {
         return None;
     }
     let number: f64 = text.parse().ok()?;
-    // Too great to be told from infinity is no number either.
+    // A number that overflows to infinity is refused too.
     let is_number = !number.is_nan() && (number.is_finite() || digits.as_bytes()[0].eq_ignore_ascii_case(&b'i'));
     is_number.then_some(number)
 }

@@ -9,69 +9,69 @@ use crate::keyspace::dump::{Contents, Dump};
 use crate::request::arguments::Arguments;
 use crate::resp::Reply;
 
-/// The length of a word takes so much at most.
+/// The maximum size of an encoded length.
 const LENGTH_BYTES: usize = 5;
 
-/// What is carried out at the keys of one partition.
+/// An operation that a coordinator executes on the keys of one partition.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum Call {
     /// One command.
     Command(Vec<ByteString>),
-    /// Several commands, if the keys that were watched are what they were.
+    /// Several commands, executed only if the watched keys are unchanged.
     Transaction {
-        /// Keys, and what they were.
+        /// The watched keys, each with its digest at the time of `WATCH`.
         watched: Vec<(ByteString, u64)>,
         /// The commands.
         commands: Vec<Vec<ByteString>>,
     },
-    /// What a key is, to be compared later.
+    /// Returns a key's digest, for `WATCH`.
     Watch(ByteString),
-    /// A key is put in the place of whatever is there, and nobody is told: as nodes of an earlier release say it.
+    /// Replaces a key without a keyspace notification. Nodes of an earlier release send this.
     Store(ByteString, Box<Dump>, Conditions),
-    /// What was observed of a key is removed, and nothing else; likewise.
+    /// Removes exactly the observed state of a key, without a notification. Nodes of an earlier release send this.
     Forget(ByteString, Vec<(CellId, Observed)>),
-    /// The application that the node was started with knows.
+    /// An opaque call for the application that embeds the node.
     Own(ByteString),
-    /// A call of somebody who may not do everything, and is a user of the node that he asked only.
+    /// A call by a restricted user. It carries the permissions, because users are local to the client's node.
     OnBehalfOf {
-        /// What he is called there.
+        /// The user's name on the client's node.
         user: String,
-        /// What he may do, as rules of ACL SETUSER.
+        /// The user's permissions, as `ACL SETUSER` rules.
         rights: ByteString,
-        /// The call, encoded: so that whoever sends one within another, and so on, gets no deeper.
+        /// The inner call. It stays encoded so that decoding nested calls cannot recurse without bound.
         call: ByteString,
     },
-    /// A key is put in the place of whatever is there: the work of the command that this event is called after.
+    /// Replaces a key, and notifies the named keyspace event.
     StoreAs(String, ByteString, Box<Dump>, Conditions),
-    /// What was observed of a key is removed, and nothing else; told of as this event.
+    /// Removes exactly the observed state of a key, and notifies the named keyspace event.
     ForgetAs(String, ByteString, Vec<(CellId, Observed)>),
-    /// The members of a sorted set, with scores, that a `ZRANGE` of these arguments would show.
+    /// Returns the members and scores that a `ZRANGE` with these arguments selects.
     Ranged(Vec<ByteString>),
-    /// A page of the partition's keys, empty streams included: where it starts, and about how many keys it has.
+    /// Returns a page of the partition's keys, including empty streams, given its start and approximate size.
     AllKeys(KeyHash, u32),
 }
 
 impl Call {
-    /// A key is put in the place of whatever is there: the work of the command that this event is called after.
+    /// Returns a call that replaces `key` with `contents` and notifies `event`.
     #[must_use]
     pub fn store(event: &str, key: &[u8], contents: Contents) -> Self {
         let dump = Dump { contents, deadline_ms: None };
         Self::StoreAs(event.to_owned(), key.into(), Box::new(dump), Conditions::default())
     }
 
-    /// As a write.
+    /// Wraps the encoded call in a write.
     #[must_use]
     pub fn to_write(&self) -> Write {
         Write::Call(self.encode())
     }
 
-    /// As it travels.
+    /// Encodes the call for the wire.
     pub(crate) fn encode(&self) -> ByteString {
         // Writing into memory does not fail for such types.
         ByteString(postcard::to_allocvec(self).unwrap_or_default())
     }
 
-    /// The same with the rights of whoever it is for: where it is carried out, he is not known.
+    /// Attaches the permissions of a restricted user, because the coordinator does not know that user.
     #[must_use]
     pub fn on_behalf_of(self, user: &User) -> Self {
         if user.may_do_all() {
@@ -82,20 +82,20 @@ impl Call {
     }
 }
 
-/// Under which conditions a key is put somewhere.
+/// The conditions under which a call stores a key.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Conditions {
-    /// Only where there is none yet.
+    /// Store only if the key does not exist.
     pub absent_only: bool,
 }
 
-/// [`Call::Command`] as most calls travel: without copies of its words on either side.
+/// A borrowed form of [`Call::Command`], which avoids copying the arguments on either side.
 #[derive(Serialize, Deserialize)]
 pub(crate) enum Plain<'a> {
     Command(#[serde(borrow)] Vec<&'a Bytes>),
 }
 
-/// A command as it travels.
+/// Encodes a command as a [`Call::Command`].
 pub(crate) fn encode_command(arguments: &Arguments<'_>) -> ByteString {
     let words: Vec<&Bytes> = arguments.skip(0).map(Bytes::new).collect();
     let bytes = words.iter().map(|word| LENGTH_BYTES + word.len()).sum::<usize>();
@@ -104,10 +104,10 @@ pub(crate) fn encode_command(arguments: &Arguments<'_>) -> ByteString {
     ByteString(postcard::to_extend(&Plain::Command(words), out).unwrap_or_default())
 }
 
-/// What a call said.
+/// Decodes the reply to a call.
 #[must_use]
 pub fn said(bytes: &[u8]) -> Reply {
-    postcard::from_bytes(bytes).unwrap_or_else(|_| Reply::error("ERR the coordinator's words do not decode"))
+    postcard::from_bytes(bytes).unwrap_or_else(|_| Reply::error("ERR cannot decode the coordinator's reply"))
 }
 
 #[cfg(test)]

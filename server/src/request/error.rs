@@ -1,4 +1,4 @@
-//! Why a command was not carried out, in the words of the protocol.
+//! Command failures, and the error replies that describe them.
 
 use replica::{Answer, Failure, StoreError};
 
@@ -6,13 +6,13 @@ use crate::node::Node;
 use crate::request::step::Step;
 use crate::resp::Reply;
 
-/// What a command that is carried out at its keys comes to.
+/// The result of a handler on the coordinator.
 pub(crate) type Done = Result<Reply, Refused>;
 
-/// Why it came to nothing.
+/// The reason that a command failed.
 #[derive(Debug)]
 pub(crate) enum Refused {
-    /// The client is told so, and nothing was changed.
+    /// An error reply for the client; nothing was changed.
     Reply(Reply),
     /// The replica refused.
     Failure(Failure),
@@ -32,7 +32,7 @@ impl Refused {
 }
 
 impl Refused {
-    /// What the client is told, of a command that has not asked anybody yet.
+    /// Converts the failure of a command that has sent no requests yet into its reply.
     pub(crate) fn at_once(self, node: &Node) -> Step {
         match self {
             Refused::Reply(reply) => reply.into(),
@@ -59,10 +59,10 @@ impl From<StoreError> for Refused {
     }
 }
 
-/// The reply to an answer that is not the one hoped for.
+/// Returns the error reply for a failed or unexpected answer.
 pub(crate) fn refusal(answer: &Answer, node: &Node) -> Reply {
     let Answer::Failed(failure) = answer else {
-        return Reply::error("ERR the answer does not belong to the command");
+        return Reply::error("ERR a replica sent an unexpected kind of answer");
     };
     refusal_of(failure, node)
 }
@@ -71,7 +71,7 @@ fn refusal_of(failure: &Failure, node: &Node) -> Reply {
     let view = node.view();
     let listed = |nodes: &[replica::NodeId]| {
         let names: Vec<String> = nodes.iter().map(|node| view.name(*node)).collect();
-        if names.is_empty() { "nobody".to_owned() } else { names.join(", ") }
+        if names.is_empty() { "none".to_owned() } else { names.join(", ") }
     };
     match failure {
         Failure::WrongType => Reply::wrong_type(),
@@ -79,46 +79,46 @@ fn refusal_of(failure: &Failure, node: &Node) -> Reply {
         Failure::Overflow => Reply::error("ERR increment or decrement would overflow"),
         Failure::NotCurrent => Reply::Null,
         Failure::TooLarge { limit_bytes } => Reply::error(format!(
-            "ERR the siblings of this cell would be more than {limit_bytes} bytes together: replace some with their context"
+            "ERR the siblings of this cell would exceed {limit_bytes} bytes in total: replace some of them (DOT.GET, then DOT.SET with the context)"
         )),
         Failure::StandInFull { limit_bytes } => Reply::error(format!(
-            "BUSY no owner of the key answers, and those that stand in keep as much for absent owners as they may, the last of them {limit_bytes} bytes (CONFIG SET stand-in-bytes)"
+            "BUSY no owner of the key is reachable, and the stand-ins are full; the last one tried has a limit of {limit_bytes} bytes (CONFIG SET stand-in-bytes)"
         )),
         Failure::NoQuorum { needed, answered, silent, may_take_effect } => Reply::error(format!(
-            "NOQUORUM {}/{needed} owners answered: {}; not: {}; {}{}",
+            "NOQUORUM {}/{needed} owners answered: {}; no answer: {}; {}{}",
             answered.len(),
             listed(answered),
             listed(silent),
             if answered.len() < usize::from(*needed) {
                 ""
             } else {
-                "too few: more have to hold it while replicas move, or only some of them own the key (PR, PW) or have it on \
-                 disk (DW), as was asked; "
+                "not enough: more are needed while replicas move, or too few of them own the key (PR, PW) or have it on \
+                 disk (DW); "
             },
-            if *may_take_effect { "the write may take effect all the same" } else { "nothing was changed" }
+            if *may_take_effect { "the write may take effect anyway" } else { "nothing was changed" }
         )),
-        Failure::TooManyOwners { owners } => Reply::error(format!(
-            "ERR the key has {owners} owners: no more can answer (R, PR) or take a write (W, PW, DW)"
-        )),
+        Failure::TooManyOwners { owners } => {
+            Reply::error(format!("ERR the key has {owners} owners: R, PR, W, PW and DW cannot be higher than that"))
+        }
         Failure::NotAnOwner => {
             Reply::error("TRYAGAIN the owners of this key are changing, or this node has not joined yet")
         }
         Failure::Behind { missing } => Reply::error(format!(
-            "BEHIND this session has seen {missing} events that no node which answers has (DOT.SESSION OFF ends it); nothing was changed"
+            "BEHIND this session has seen {missing} events that no reachable node has (DOT.SESSION OFF ends the session); nothing was changed"
         )),
         Failure::NotOfOneKey => Reply::cross_slot(),
         Failure::NotUnderstood => Reply::error("ERR the node that coordinates this key does not know the command"),
         Failure::Store(error) => Reply::error(format!("ERR {error}")),
-        Failure::LooksOnly => Reply::error("ERR what maps keys may look at them only: it tried to write"),
+        Failure::LooksOnly => Reply::error("ERR a map function is read-only, but it tried to write"),
         Failure::TooMuch { limit_bytes } => Reply::error(crate::node::budget::too_much(*limit_bytes)),
         Failure::Busy { backlog_bytes } => Reply::error(format!(
-            "BUSY {backlog_bytes} bytes wait for this node's disk, and it takes no more writes for now (CONFIG GET backlog-bytes); nothing was changed"
+            "BUSY {backlog_bytes} bytes are queued for this node's disk, so it refuses writes for now (CONFIG GET backlog-bytes); nothing was changed"
         )),
         Failure::Application(why) => Reply::error(String::from_utf8_lossy(&why.0).into_owned()),
     }
 }
 
-/// The first refusal among answers of which all must be good.
+/// Returns the error reply for the first failure among answers that must all succeed.
 pub(crate) fn first_refusal(answers: &[Answer], node: &Node) -> Option<Reply> {
     let refused =
         answers.iter().find(|answer| matches!(answer, Answer::Failed(_))).map(|answer| refusal(answer, node))?;
@@ -126,10 +126,10 @@ pub(crate) fn first_refusal(answers: &[Answer], node: &Node) -> Option<Reply> {
     Some(if have_written { after_a_part(refused) } else { refused })
 }
 
-/// The refusal of what was to follow on something that has been done.
+/// Rewords the error of a step that follows a completed one: it can no longer say that nothing was changed.
 pub(crate) fn after_a_part(refused: Reply) -> Reply {
     match refused {
-        Reply::Error(why) => Reply::error(why.replace("nothing was changed", "a part of it has been carried out")),
+        Reply::Error(why) => Reply::error(why.replace("nothing was changed", "the command was partly executed")),
         other => other,
     }
 }

@@ -6,7 +6,7 @@ use crate::keyspace::quorums::Quorums;
 use crate::request::arguments::Arguments;
 use crate::resp::{Reply, parse_integer};
 
-/// What DOT.WITH was told, and where the inner command begins.
+/// The options of a `DOT.WITH`, and the position of its inner command.
 pub(crate) struct With {
     pub(crate) quorums: Quorums,
     pub(crate) receipt: bool,
@@ -55,7 +55,7 @@ pub(crate) fn with_options(arguments: &Arguments<'_>) -> Result<With, Reply> {
     Ok(With { quorums, receipt, inner: at })
 }
 
-/// The command within a DOT.WITH.
+/// Returns the command that a `DOT.WITH` wraps.
 pub(crate) fn inner<'a>(arguments: &Arguments<'a>) -> Option<Arguments<'a>> {
     if !arguments.is(0, "DOT.WITH") {
         return None;

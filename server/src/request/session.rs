@@ -1,4 +1,4 @@
-//! What a connection has said of itself, and chosen.
+//! The state of a client connection: its user, options, subscriptions and transaction.
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
@@ -21,76 +21,76 @@ use crate::telemetry::latency::Family;
 
 /// The state of one connection.
 pub struct Session {
-    /// Its number, unique in this run of the node.
+    /// The client id, unique within this process.
     pub id: u64,
-    /// What others may know of it.
+    /// The state that other connections can see, as in `CLIENT LIST`.
     pub client: Arc<Client>,
-    /// When its command has begun.
+    /// The start time of the current command.
     pub now: Instant,
-    /// Whose it is: what it may do.
+    /// The user whose permissions apply.
     pub user: Arc<User>,
-    /// Has it said who it is, where that is asked for?
+    /// Whether the client has authenticated, or does not need to.
     pub is_authenticated: bool,
-    /// RESP2 until HELLO says otherwise.
+    /// The protocol version: RESP2 until `HELLO` changes it.
     pub protocol: Protocol,
-    /// How many must take part in its requests, as far as it has chosen.
+    /// The quorums that the client has chosen.
     pub quorums: Quorums,
-    /// Where its command notes who has looked through partitions for it, if a receipt is asked for.
+    /// Collects the owners that scan partitions for the current command, if it asked for a receipt.
     pub coverage: Option<Coverage>,
-    /// Its channels and patterns.
+    /// The subscribed channels and patterns.
     pub follows: BTreeMap<Topic, BTreeSet<Vec<u8>>>,
-    /// What their names take.
+    /// The memory that the subscriptions' names take.
     pub follows_bytes: usize,
-    /// Where its messages go.
+    /// The handle that delivers messages to this connection.
     pub subscriber: Subscriber,
-    /// What it has seen, if it keeps to it.
+    /// The causal clock, if `DOT.SESSION` is on.
     pub seen: Option<Seen>,
-    /// What it has written last.
+    /// The last write, for `WAIT` and `DOT.MODE`.
     pub last_write: LastWrite,
-    /// The commands it has gathered since MULTI.
+    /// The commands queued since `MULTI`.
     pub transaction: Option<Transaction>,
-    /// The keys it watches.
+    /// The watched keys.
     pub watched: Rc<Watched>,
-    /// What it is shown of concurrency beside plain replies.
+    /// The `DOT.MODE`.
     pub mode: Mode,
-    /// Is it shown every command?
+    /// Whether the client has sent `MONITOR`.
     pub monitors: bool,
-    /// Is it told what of its reads is void?
+    /// The `CLIENT TRACKING` options, if tracking is on.
     pub tracking: Option<Choice>,
-    /// It has said goodbye.
+    /// Whether the connection closes after the current reply.
     pub closing: bool,
-    /// What kind of command was its last.
+    /// The latency group of the last command.
     pub family: Family,
-    /// Which of its commands are answered.
+    /// The `CLIENT REPLY` mode.
     pub replies: Replies,
 }
 
-/// The owners that have looked through partitions for one command: one receipt, however many partitions there were.
+/// The owners that scanned partitions for one command: a single receipt for all the partitions.
 pub type Coverage = Rc<RefCell<Receipt>>;
 
-/// Which commands of a connection are answered (CLIENT REPLY).
+/// The `CLIENT REPLY` mode: the commands of a connection that get a reply.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Replies {
-    /// All.
+    /// Reply to every command.
     #[default]
     On,
-    /// None.
+    /// Send no replies.
     Off,
-    /// All but the next.
+    /// Skip the reply to the next command.
     SkipNext,
-    /// All but the one that is carried out.
+    /// Skip the reply to the current command.
     SkipThis,
 }
 
 impl Replies {
-    /// A command begins: perhaps the one that is not answered.
+    /// Advances the mode at the start of a command.
     pub(crate) fn begin(&mut self) {
         if *self == Replies::SkipNext {
             *self = Replies::SkipThis;
         }
     }
 
-    /// It was carried out, and has perhaps changed this: is it answered?
+    /// Advances the mode after a command, which may have changed it. Returns whether to send the reply.
     pub(crate) fn end(&mut self) -> bool {
         let is_heard = *self == Replies::On;
         if *self == Replies::SkipThis {
@@ -100,45 +100,45 @@ impl Replies {
     }
 }
 
-/// The keys and events of a connection's last write: shared with whatever still waits for its answer.
+/// The keys and events of a connection's last write. Commands in flight share it.
 #[derive(Clone, Debug, Default)]
 pub struct LastWrite(Rc<RefCell<Vec<Events>>>);
 
-/// A key, and events on it.
+/// A key, and the events that a write made on it.
 pub type Events = (Vec<u8>, Context);
 
 impl LastWrite {
-    /// A write has been answered.
+    /// Records an acknowledged write, unless it made no events.
     pub fn note(&self, events: impl IntoIterator<Item = Events>) {
         let mut events = events.into_iter().filter(|(_, own)| !own.is_empty()).peekable();
         if events.peek().is_some() {
             let mut last = self.0.borrow_mut();
             last.clear();
-            // Room for a few keys is used again; that for a million is not kept.
+            // Reuse a small allocation, but release a large one.
             last.shrink_to(4);
             last.extend(events);
         }
     }
 
-    /// The last one, by keys.
+    /// Returns the events of the last write, by key.
     #[must_use]
     pub fn get(&self) -> Vec<Events> {
         self.0.borrow().clone()
     }
 }
 
-/// The commands of a transaction, until EXEC.
+/// The commands queued between `MULTI` and `EXEC`.
 #[derive(Debug, Default)]
 pub struct Transaction {
-    /// In their order.
+    /// The commands, in order.
     pub commands: Vec<Vec<ByteString>>,
-    /// How large they are together.
+    /// The total size of the commands.
     pub bytes: usize,
-    /// One of them was refused: EXEC will refuse them all.
+    /// Whether a command was refused, in which case `EXEC` aborts.
     pub is_broken: bool,
 }
 
-/// Keys that a connection watches, with what they were then.
+/// The keys that a connection watches, with their digests at the time of `WATCH`.
 #[derive(Debug, Default)]
 pub struct Watched {
     keys: RefCell<BTreeMap<ByteString, u64>>,
@@ -147,22 +147,22 @@ pub struct Watched {
 }
 
 impl Watched {
-    /// The keys, as far as they are known.
+    /// Returns the keys whose digests have arrived.
     #[must_use]
     pub fn keys(&self) -> Vec<Vec<u8>> {
         self.keys.borrow().keys().map(|key| key.0.clone()).collect()
     }
 
-    /// Is nothing watched?
+    /// Returns whether nothing is watched.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.keys.borrow().is_empty() && !self.failed.get()
     }
 
-    /// What it is; nothing if it could not be told.
+    /// Records a key's digest, or `None` if the key could not be read.
     pub fn answer(&self, key: ByteString, digest: Option<u64>) {
         match digest {
-            // What it was first is what counts.
+            // The first `WATCH` of a key counts.
             Some(digest) => {
                 let bytes = kept_bytes(&key.0);
                 self.keys.borrow_mut().entry(key).or_insert_with(|| {
@@ -174,14 +174,14 @@ impl Watched {
         }
     }
 
-    /// Everything that is watched, once all answers have come; nothing if some key could not be read.
+    /// Takes all keys and digests, once every answer has arrived. Returns `None` if a key could not be read.
     #[must_use]
     pub fn known(&self) -> Option<Vec<(ByteString, u64)>> {
         (!self.failed.get()).then(|| self.keys.take().into_iter().collect())
     }
 }
 
-/// About what it takes to keep a name in a table.
+/// Estimates the memory that a name takes in a table.
 pub(crate) fn kept_bytes(name: &[u8]) -> usize {
     name.len() + 64
 }
@@ -195,7 +195,7 @@ impl Session {
         (Self { user, is_authenticated, ..Self::with(client, subscriber) }, messages)
     }
 
-    /// For commands that are carried out where their keys are: nobody listens.
+    /// Creates a session without a client, for commands that execute on the coordinator.
     #[must_use]
     pub fn without_connection() -> Self {
         let subscriber = Subscriber::new(0).0;
@@ -229,18 +229,19 @@ impl Session {
         }
     }
 
-    /// What the node keeps for it: its transaction, what it watches, and what it follows, here and where that is published.
+    /// Returns the memory held for the transaction, watched keys and subscriptions. Subscriptions count twice, because
+    /// the node's pub/sub tables hold them too.
     pub(crate) fn held_bytes(&self) -> usize {
         self.transaction.as_ref().map_or(0, |it| it.bytes) + self.watched.bytes.get() + 2 * self.follows_bytes
     }
 
-    /// It gathers no more commands; gives back those that it has.
+    /// Stops queueing commands, and returns the queued ones.
     pub(crate) fn end_transaction(&mut self) -> Option<Transaction> {
         self.client.note_gathered(None);
         self.transaction.take()
     }
 
-    /// As it was when it was new.
+    /// Restores the initial state, for `RESET`.
     pub(crate) fn reset(&mut self, node: &Node) {
         self.end_transaction();
         self.client.rename("");
@@ -251,13 +252,13 @@ impl Session {
         self.describe();
     }
 
-    /// It belongs to this user from now on.
+    /// Switches the connection to this user.
     pub(crate) fn become_user(&mut self, user: Arc<User>) {
         self.client.belong_to(user.name());
         self.user = user;
     }
 
-    /// Has it been told something that counts for its next commands?
+    /// Returns whether the session has state that affects its next commands.
     #[must_use]
     pub fn has_chosen(&self) -> bool {
         self.transaction.is_some()
@@ -267,25 +268,25 @@ impl Session {
             || self.mode != Mode::Off
     }
 
-    /// Is there a connection, which can wait?
+    /// Returns whether the session has a client connection. Without one, commands do not block.
     #[must_use]
     pub fn has_connection(&self) -> bool {
         self.id > 0
     }
 
-    /// How many topics of a kind it follows.
+    /// Returns the number of subscriptions of one kind.
     #[must_use]
     pub fn following(&self, topic: Topic) -> usize {
         self.follows.get(&topic).map_or(0, BTreeSet::len)
     }
 
-    /// Lets others know what it speaks and follows.
+    /// Publishes the protocol version and subscription counts for `CLIENT LIST`.
     pub(crate) fn describe(&self) {
         let following = [Topic::Channel, Topic::Pattern, Topic::Shard].map(|topic| self.following(topic));
         self.client.describe(self.protocol.version(), following, if self.monitors { "O" } else { "" });
     }
 
-    /// What it is told beside replies, as it speaks.
+    /// Converts an out-of-band message into a reply in the connection's protocol.
     pub(crate) fn show(&self, delivery: Delivery) -> Option<Reply> {
         match self.protocol {
             Protocol::Resp3 => Some(delivery.into_reply()),
@@ -295,24 +296,24 @@ impl Session {
         }
     }
 
-    /// In RESP2 a subscriber's connection takes hardly any other command.
+    /// Returns whether this is a subscribed RESP2 connection, which accepts only a few commands.
     #[must_use]
     pub fn only_subscribes(&self) -> bool {
         self.protocol == Protocol::Resp2 && self.follows.values().any(|names| !names.is_empty())
     }
 }
 
-/// What a connection is shown.
+/// The `DOT.MODE` of a connection: how replies about strings expose siblings.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Mode {
-    /// Replies alone.
+    /// Plain replies only.
     #[default]
     Off,
-    /// A push frame before each reply.
+    /// A push frame precedes each reply.
     Push,
-    /// An attribute before each reply that is there.
+    /// An attribute precedes each reply that is not null.
     Attr,
-    /// No reply where there are siblings.
+    /// Reading a string that has siblings is an error.
     Strict,
 }
 
@@ -327,14 +328,14 @@ impl Mode {
     }
 }
 
-/// What a connection has chosen.
+/// The `CLIENT TRACKING` options of a connection.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Choice {
     pub(crate) which: Which,
     pub(crate) prefixes: Vec<Vec<u8>>,
     pub(crate) redirect: u64,
     pub(crate) own: Own,
-    /// It has said of the next command whether its keys are kept.
+    /// Whether `CLIENT CACHING` was sent for the next command.
     pub(crate) caching: bool,
 }
 
@@ -349,15 +350,15 @@ impl Choice {
     }
 }
 
-/// Of which keys it is told.
+/// The keys for which a connection gets invalidation messages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Which {
-    /// Of those it reads.
+    /// The keys that it reads.
     Read,
-    /// Of those it reads behind CACHING YES.
+    /// The keys that it reads after `CACHING YES`.
     OptIn,
-    /// Of those it reads, but not behind CACHING NO.
+    /// The keys that it reads, except after `CACHING NO`.
     OptOut,
-    /// Of all that begin so.
+    /// All keys with its prefixes.
     Broadcast,
 }

@@ -1,11 +1,10 @@
-//! What a session has seen, partition by partition, and its text: for a connection of a pool to go on where another
-//! was.
+//! A session's causal clock for each partition, and the token that lets another connection continue the session.
 //!
 //! ```text
-//! text    = base64url without padding of: version (2), checksum:4 (CRC32 of the rest, little-endian), postcard of Carried
+//! token = unpadded base64url of: version (2), checksum:4 (CRC32 of the rest, little-endian), postcard of Carried
 //! ```
 //!
-//! Actors stand once in it: a session that has seen all 1,024 partitions of three nodes takes some 15 KiB.
+//! The token names each actor once. A session that has seen all 1,024 partitions of three nodes takes about 15 KiB.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -18,22 +17,22 @@ use serde::{Deserialize, Serialize};
 
 use crate::node::Node;
 
-/// How many questions of one command are under way at once: more would wait behind each other until nobody waits for them
-/// any longer, and everybody else behind them.
+/// The maximum number of requests that one command has in flight. More would queue until they time out, and delay other
+/// clients.
 pub const AT_ONCE: usize = 1_024;
 
 const VERSION: u8 = 2;
-/// The longest text of a session.
+/// The maximum length of a token.
 const TEXT_BYTES: usize = 256 * 1024;
 
-/// What a session has seen: shared with whatever still waits for its answer.
+/// The events that a session has seen, by partition. Commands in flight share it.
 #[derive(Clone, Debug, Default)]
 pub struct Seen(Rc<RefCell<BTreeMap<PartitionId, Context>>>);
 
-/// Events of one node without a gap: run and counter of the first, and of the last.
+/// An interval of one node's events: the actor index and counter of the first event, then of the last.
 type Stretch = (u32, u64, u32, u64);
 
-/// What travels, by partition.
+/// The serialized body of a token.
 #[derive(Debug, Default, Serialize, Deserialize)]
 struct Carried {
     actors: Vec<Actor>,
@@ -41,15 +40,15 @@ struct Carried {
 }
 
 impl Seen {
-    /// Whoever carries out the request must know what the session has seen, beside what it must know anyway.
+    /// Adds the session's events to those that a replica must have before it executes the request.
     pub fn demand(&self, request: &mut Request) {
         let demanded = request.session.get_or_insert_default();
         self.0.borrow().get(&request.partition).into_iter().for_each(|seen| demanded.union(seen));
-        // Its text tells what it has seen.
+        // The token exposes the events that the session has seen.
         request.tells = Exposure::Events;
     }
 
-    /// The session has seen what an answer says.
+    /// Adds the events in an answer to the session.
     pub fn learn(&self, partition: PartitionId, answer: &Answer) {
         let seen = match answer {
             Answer::Found(found) => &found.seen,
@@ -61,8 +60,7 @@ impl Seen {
         }
     }
 
-    /// Asks the replicas for somebody who may keep a session; the question is on its way before the answer is waited
-    /// for.
+    /// Sends a request, within the session if there is one. The request is sent before the future is polled.
     pub fn ask(seen: Option<&Self>, node: &Node, mut request: Request) -> impl Future<Output = Answer> + use<> {
         let (seen, partition) = (seen.cloned(), request.partition);
         seen.iter().for_each(|seen| seen.demand(&mut request));
@@ -74,10 +72,10 @@ impl Seen {
         }
     }
 
-    /// Its text.
+    /// Encodes the session as a token.
     ///
     /// # Errors
-    /// Why there is none: it would be too long.
+    /// The token would exceed the size limit.
     pub fn to_text(&self) -> Result<String, String> {
         let mut carried = Carried::default();
         let mut numbers = BTreeMap::new();
@@ -100,30 +98,30 @@ impl Seen {
         let text = URL_SAFE_NO_PAD.encode(bytes);
         if text.len() > TEXT_BYTES {
             return Err(format!(
-                "what this session has seen takes {} bytes, over {TEXT_BYTES}: begin another",
+                "the session token would be {} bytes, over the limit of {TEXT_BYTES}: start a new session",
                 text.len()
             ));
         }
         Ok(text)
     }
 
-    /// The session has also seen what a text says.
+    /// Adds the events in a token to the session.
     ///
     /// # Errors
-    /// Why the text is refused, also if the session's own would be too long then: nothing of it was taken.
+    /// The token is invalid, or the merged session would exceed the size limit. The session is then unchanged.
     pub fn join_text(&self, text: &[u8]) -> Result<(), String> {
         if text.len() > TEXT_BYTES {
-            return Err(format!("a session of {} bytes is over the limit of {TEXT_BYTES}", text.len()));
+            return Err(format!("a session token of {} bytes is over the limit of {TEXT_BYTES}", text.len()));
         }
-        let bytes = URL_SAFE_NO_PAD.decode(text).map_err(|_| "this is no base64url text")?;
-        let (head, body) = bytes.split_at_checked(5).ok_or("the session is cut off")?;
+        let bytes = URL_SAFE_NO_PAD.decode(text).map_err(|_| "the session token is not valid base64url")?;
+        let (head, body) = bytes.split_at_checked(5).ok_or("the session token is truncated")?;
         if head[0] != VERSION {
-            return Err(format!("the session is of version {}, this node knows {VERSION}", head[0]));
+            return Err(format!("the session token has version {}, but this node reads version {VERSION}", head[0]));
         }
         if head[1..] != crc32fast::hash(body).to_le_bytes() {
-            return Err("the session is damaged: its checksum is wrong".to_owned());
+            return Err("the session token is damaged: its checksum is wrong".to_owned());
         }
-        let contexts = decode(body).ok_or("the session does not decode")?;
+        let contexts = decode(body).ok_or("cannot decode the session token")?;
         let mut seen = self.0.borrow().clone();
         for (partition, context) in contexts {
             seen.entry(partition).or_default().union(&context);

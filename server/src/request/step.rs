@@ -10,31 +10,31 @@ use replica::{Answer, Failure, Operation, Request};
 use crate::node::Node;
 use crate::resp::Reply;
 
-/// What a command does next.
+/// The next action of a command.
 pub enum Step {
-    /// It is done.
+    /// Send this reply.
     Reply(Reply),
-    /// It is done, with several replies (one per channel of SUBSCRIBE).
+    /// Send several replies, such as one per channel of `SUBSCRIBE`.
     Replies(Vec<Reply>),
-    /// It asks the replicas, and goes on with their answers, in the order of the requests.
+    /// Send requests to the replicas, then continue with their answers, in request order.
     Ask(Vec<Request>, Finish),
-    /// It waits for something else, and the connection's next command waits for it.
+    /// Wait for a future. The connection's next command waits too.
     Wait(Wait),
 }
 
 impl Step {
-    /// One request, and what to do with its answer.
+    /// Returns a step that sends one request and continues with its answer.
     pub fn ask_one(request: Request, finish: impl FnOnce(Answer, &Arc<Node>) -> Step + 'static) -> Self {
         Step::Ask(
             vec![request],
             Box::new(move |mut answers, node| match answers.pop() {
                 Some(answer) => finish(answer, node),
-                None => Step::Reply(Reply::error("ERR no answer")),
+                None => Step::Reply(Reply::error("ERR no answer from the replicas")),
             }),
         )
     }
 
-    /// The same step, with another reply made of its own.
+    /// Applies `change` to the step's final reply. Multiple replies are left unchanged.
     #[must_use]
     pub fn map_reply(self, change: impl FnOnce(Reply) -> Reply + 'static) -> Self {
         match self {
@@ -47,7 +47,7 @@ impl Step {
         }
     }
 
-    /// The same step; behind it, when its reply is about to leave, this is done.
+    /// Runs `what` just before the step's final reply is sent.
     #[must_use]
     pub fn at_the_end(self, what: impl FnOnce() + 'static) -> Self {
         match self {
@@ -66,23 +66,23 @@ impl Step {
         }
     }
 
-    /// The same step of a command that has waited for so long before it could begin. If its client has set it a time, that
-    /// counts; and what would not be answered in time is not asked.
+    /// Subtracts the time that a command has `waited` from the client's own timeout, if it set one. Replies `BUSY`
+    /// without sending the requests if the `expected` duration no longer fits.
     #[must_use]
     pub fn in_time_left(self, waited: Duration, expected: Duration) -> Self {
         let Step::Ask(mut requests, finish) = self else { return self };
         let ms = |time: Duration| u32::try_from(time.as_millis()).unwrap_or(u32::MAX);
         let (waited_ms, expected_ms) = (ms(waited), ms(expected));
         for timeout_ms in requests.iter_mut().filter_map(|request| request.timeout_ms.as_mut()) {
-            // Some always begin: or it would never be known that they do not take as long any more.
+            // Always admit some commands, or the estimate could never fall again.
             let expected_ms = expected_ms.min(*timeout_ms / 2);
             if *timeout_ms <= waited_ms.saturating_add(expected_ms) {
                 let refused = Reply::error(format!(
-                    "BUSY too much waits at this node: {waited_ms} of {timeout_ms} ms (TIMEOUT) have gone, and this may take {expected_ms}; nothing was changed"
+                    "BUSY this node is overloaded: the command waited {waited_ms} of its {timeout_ms} ms (TIMEOUT), and may need {expected_ms} ms more; nothing was changed"
                 ));
                 let failure = Failure::NoQuorum { needed: 1, answered: vec![], silent: vec![], may_take_effect: false };
                 let answers = vec![Answer::Failed(failure); requests.len()];
-                // Others may wait for what the command learns.
+                // Still run the continuation: other clients may be waiting for it.
                 let end: Finish = Box::new(move |_, node| {
                     drop(finish(answers, node));
                     refused.into()
@@ -94,12 +94,12 @@ impl Step {
         Step::Ask(requests, finish)
     }
 
-    /// Does it ask for something, and for nothing but this?
+    /// Returns whether the step sends at least one request, and all of them satisfy `is_so`.
     pub(crate) fn asks_only(&self, is_so: impl Fn(&Operation) -> bool) -> bool {
         matches!(self, Step::Ask(all, _) if !all.is_empty() && all.iter().all(|request| is_so(&request.operation)))
     }
 
-    /// Goes on from the step's one reply.
+    /// Continues with `next` once the step has its single reply.
     #[must_use]
     pub fn then(self, next: impl FnOnce(Reply, &Arc<Node>) -> Step + 'static) -> Self {
         match self {
@@ -107,12 +107,12 @@ impl Step {
             Step::Ask(requests, finish) => {
                 Step::Ask(requests, Box::new(|answers, node| finish(answers, node).then(next)))
             }
-            // Nothing that waits, or has several replies, is part of another command.
+            // A step that waits or has several replies is never part of another command.
             other => other,
         }
     }
 
-    /// Several requests at once, and the reply their answers make together.
+    /// Returns a step that sends several requests at once and builds one reply from their answers.
     pub fn ask_all(requests: Vec<Request>, finish: impl FnOnce(Vec<Answer>, &Arc<Node>) -> Reply + 'static) -> Self {
         Step::Ask(requests, Box::new(|answers, node| Step::Reply(finish(answers, node))))
     }
@@ -124,8 +124,8 @@ impl From<Reply> for Step {
     }
 }
 
-/// What a command waits for; dropped when its client has gone.
+/// The future that a blocked command waits for. It is dropped when the client disconnects.
 pub type Wait = Pin<Box<dyn Future<Output = Reply>>>;
 
-/// What a command does with the answers.
+/// The continuation that receives the answers to a step's requests.
 pub type Finish = Box<dyn FnOnce(Vec<Answer>, &Arc<Node>) -> Step>;

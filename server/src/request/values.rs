@@ -1,4 +1,4 @@
-//! What commands that are carried out at their keys read of them.
+//! Read helpers for handlers that run on the coordinator.
 
 use crdt::reading;
 use replica::{CellId, CellKind, Found, Keys, Read};
@@ -6,7 +6,7 @@ use replica::{CellId, CellKind, Found, Keys, Read};
 use crate::request::error::Refused;
 use crate::resp::Reply;
 
-/// What is found of a key that should be of one kind, or not there.
+/// Reads a key, and fails with `WRONGTYPE` if it exists with another type.
 pub(crate) fn of_kind(keys: &Keys<'_, '_>, key: &[u8], kind: CellKind, read: &Read) -> Result<Found, Refused> {
     let found = keys.read(key, read)?;
     match found.kind {
@@ -15,24 +15,24 @@ pub(crate) fn of_kind(keys: &Keys<'_, '_>, key: &[u8], kind: CellKind, read: &Re
     }
 }
 
-/// The value of a cell, as a plain read shows it.
+/// Returns the value of a cell's winning sibling.
 pub(crate) fn winner(found: &Found, cell: &CellId) -> Option<Vec<u8>> {
     found.cell(cell).and_then(|state| reading::winner(&state.live)).map(std::borrow::Cow::into_owned)
 }
 
-/// The value of a string.
+/// Reads the value of a string.
 pub(crate) fn string(keys: &Keys<'_, '_>, key: &[u8]) -> Result<Option<Vec<u8>>, Refused> {
     let found = of_kind(keys, key, CellKind::Value, &Read::Cells(vec![CellId::value()]))?;
     Ok(winner(&found, &CellId::value()))
 }
 
-/// Is there a key?
+/// Returns whether a key exists.
 pub(crate) fn exists(keys: &Keys<'_, '_>, key: &[u8]) -> Result<bool, Refused> {
     Ok(keys.read(key, &Read::Summary)?.kind.is_some())
 }
 
-/// The places of a collection from one to another, both included, negative ones from the end; what ends before the
-/// start is nothing.
+/// Converts inclusive indexes into a range. Negative ones count from the end, and a range that ends before index 0 is
+/// empty.
 pub(crate) fn places_of(len: usize, from: i64, to: i64) -> std::ops::Range<usize> {
     let len = len as i64;
     let place = |at: i64| if at < 0 { at.saturating_add(len) } else { at };

@@ -1,4 +1,4 @@
-//! ACL: users and what they may do, on this node.
+//! The `ACL` command: this node's users and their permissions.
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -17,9 +17,9 @@ use crate::request::session::Session;
 use crate::request::step::Step;
 use crate::resp::{Reply, parse_integer};
 
-/// How many refusals ACL LOG shows if nothing is said.
+/// The default number of entries that `ACL LOG` returns.
 const LOG_ENTRIES: i64 = 10;
-/// How many bits ACL GENPASS makes, at most and if nothing is said.
+/// The maximum and the default number of bits for `ACL GENPASS`.
 const PASSWORD_BITS: (i64, i64) = (4_096, 256);
 
 pub(crate) static COMMANDS: &[Command] = &[on_connection(
@@ -28,7 +28,7 @@ pub(crate) static COMMANDS: &[Command] = &[on_connection(
     &["admin", "noscript"],
     NO_KEYS,
     "server",
-    "SETUSER, GETUSER, DELUSER, LIST, USERS, WHOAMI, CAT, GENPASS, LOG, DRYRUN, SAVE, LOAD: users of this node, and what they may do.",
+    "Manages this node's users and their permissions: SETUSER, GETUSER, DELUSER, LIST, USERS, WHOAMI, CAT, GENPASS, LOG, DRYRUN, SAVE, LOAD.",
     acl,
 ).subcommands(subcommands::ACL)];
 
@@ -66,7 +66,7 @@ fn set_user(arguments: &Arguments<'_>, session: &mut Session, node: &Node) -> Re
         return Reply::error("ERR Usernames can't contain spaces or null characters");
     }
     let Ok(name) = std::str::from_utf8(arguments.get(2)) else {
-        return Reply::error("ERR Usernames are UTF-8");
+        return Reply::error("ERR Usernames must be valid UTF-8");
     };
     match node.acl.set(name, &arguments.skip(3).collect::<Vec<_>>()) {
         Ok(user) => {
@@ -77,7 +77,7 @@ fn set_user(arguments: &Arguments<'_>, session: &mut Session, node: &Node) -> Re
     }
 }
 
-/// Whoever follows a channel that he may not any more is disconnected.
+/// Disconnects the user's clients that subscribe to a channel that is now forbidden.
 fn end_forbidden_subscriptions(user: &User, session: &mut Session, node: &Node) {
     if user.may_do_all() {
         return;
@@ -95,7 +95,7 @@ fn end_forbidden_subscriptions(user: &User, session: &mut Session, node: &Node) 
     end(clients.iter().filter(|client| ends.contains(&client.id)), session);
 }
 
-/// Ends connections; one's own once it has been answered.
+/// Closes connections. The caller's own closes after its reply.
 fn end<'c>(clients: impl Iterator<Item = &'c Arc<crate::clients::Client>>, session: &mut Session) {
     for client in clients {
         if client.id == session.id {
@@ -128,7 +128,7 @@ fn load(session: &mut Session, node: &Node) -> Reply {
 /// Reads the ACL file again, as `ACL LOAD` does, and disconnects the users that it changes.
 ///
 /// # Errors
-/// What is wrong with the file; the users stay as they were.
+/// The file cannot be loaded. The users are then unchanged.
 pub(crate) fn reload(node: &Node) -> Result<(), String> {
     load_for(&mut Session::without_connection(), node, false)
 }
@@ -172,7 +172,7 @@ fn generate(arguments: &Arguments<'_>) -> Reply {
     let digits = (bits as usize).div_ceil(4);
     let mut random = vec![0; digits.div_ceil(2)];
     if ring::default_provider().secure_random.fill(&mut random).is_err() {
-        return Reply::error("ERR the system has no random numbers");
+        return Reply::error("ERR cannot get random bytes from the operating system");
     }
     let mut text: String = random.iter().map(|byte| format!("{byte:02x}")).collect();
     text.truncate(digits);

@@ -1,5 +1,6 @@
-//! CLUSTER: which node to send which key to, for clients that ask. Every node takes every key all the same, and nobody
-//! is ever sent elsewhere.
+//! The `CLUSTER` command, which tells cluster-aware clients where to send each key.
+//!
+//! Every node accepts every key, so clients are never redirected.
 
 use std::fmt::Write as _;
 use std::sync::Arc;
@@ -25,7 +26,7 @@ pub(crate) static COMMANDS: &[Command] = &[
         &["readonly"],
         NO_KEYS,
         GROUP,
-        "SLOTS, SHARDS, NODES, INFO, MYID, KEYSLOT: who owns what.",
+        "Describes the nodes and the slots that they coordinate: SLOTS, SHARDS, NODES, INFO, MYID, KEYSLOT.",
         cluster,
     )
     .subcommands(subcommands::CLUSTER),
@@ -35,7 +36,7 @@ pub(crate) static COMMANDS: &[Command] = &[
         READ_FAST,
         NO_KEYS,
         GROUP,
-        "From now on one replica is enough to answer a read.",
+        "Sets this connection's read quorum to one replica.",
         readonly,
     )
     .categories(&["connection", "fast"]),
@@ -45,18 +46,18 @@ pub(crate) static COMMANDS: &[Command] = &[
         READ_FAST,
         NO_KEYS,
         GROUP,
-        "From now on reads ask as many as the node's settings say.",
+        "Restores this connection's default read quorum.",
         readwrite,
     )
     .categories(&["connection", "fast"]),
-    on_connection("ASKING", 1, READ_FAST, NO_KEYS, GROUP, "Nothing: any node takes any key.", asking)
+    on_connection("ASKING", 1, READ_FAST, NO_KEYS, GROUP, "Does nothing: any node accepts any key.", asking)
         .categories(&["connection", "fast"]),
 ];
 
-/// Slots from one to another, both included, and who coordinates them.
+/// An inclusive range of slots, and its coordinator.
 ///
-/// The other owners are not told: clients give each node one role, and a node that coordinates some slots and holds
-/// copies of others would be a replica to them, to which no script is sent.
+/// The other owners are not reported. Clients give each node one role: they would treat a node that coordinates some
+/// slots and replicates others as a replica, and send it no scripts.
 struct Stretch {
     first: u16,
     last: u16,
@@ -67,9 +68,9 @@ fn stretches(node: &Node, view: &View) -> Vec<Stretch> {
     let per_partition = replica::SLOTS / replica::PARTITIONS;
     let mut stretches: Vec<Stretch> = Vec::new();
     for partition in PartitionId::all() {
-        // Clients know slots by the names of keys.
+        // Clients compute slots from key names, even if the cluster has one slot.
         let holder = if node.slots.are_one() { node.slots.partition_of(b"") } else { partition };
-        // Somebody must be named where nobody answers; whoever is asked says what is wrong.
+        // If no owner is reachable, name one anyway: the request itself will report the failure.
         let owners = &view.replicas(holder).serving;
         let Some(coordinator) = view.coordinator(holder).or(owners.first().copied()) else { continue };
         let first = partition.number() * per_partition;
@@ -87,7 +88,7 @@ fn id_of(node: NodeId) -> String {
     format!("{:032x}00000000", node.0.as_u128())
 }
 
-/// Where clients reach a node; without an address of its own, where they reached this one.
+/// Returns a node's client host. An empty one tells clients to use the host through which they reached this node.
 fn host(member: &Member) -> String {
     let ip = member.client_address.ip();
     if ip.is_unspecified() { String::new() } else { ip.to_string() }
@@ -105,7 +106,7 @@ fn cluster(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -
         ("REPLICAS" | "SLAVES" | "COUNT-FAILURE-REPORTS", 3) => {
             let is_known = view.members.current().any(|(id, _)| arguments.get(2) == id_of(*id).as_bytes());
             match is_known {
-                // Every node is a master, and hears for itself who answers.
+                // Every node is a master, and detects failures by itself.
                 true if sub == "COUNT-FAILURE-REPORTS" => Reply::Integer(0),
                 true => Reply::Array(Vec::new()),
                 false => Reply::error(format!("ERR Unknown node {}", arguments.text(2))),
@@ -118,7 +119,9 @@ fn cluster(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -
             None => Reply::error("ERR Invalid slot"),
         },
         ("RESET" | "MEET" | "ADDSLOTS" | "DELSLOTS" | "SETSLOT" | "FORGET" | "REPLICATE" | "FAILOVER", _) => {
-            Reply::error("ERR owners are decided with DOT.LAYOUT, and nodes join with --join")
+            Reply::error(
+                "ERR this subcommand is not supported: assign owners with DOT.LAYOUT, and add nodes with --join",
+            )
         }
         (
             "SLOTS"
@@ -156,7 +159,7 @@ fn slots(node: &Node, view: &View) -> Reply {
     Reply::Array(described.collect())
 }
 
-/// One shard per node that coordinates something, with all it coordinates.
+/// Reports one shard per node, with all the slots that it coordinates.
 fn shards(node: &Node, view: &View) -> Reply {
     let stretches = stretches(node, view);
     let described = view.members.current().map(|(id, member)| {
@@ -223,7 +226,7 @@ fn info(node: &Node, view: &View) -> String {
     )
 }
 
-/// Keys of one slot: of its partition's, those that fall into it.
+/// Lists or counts the keys of one slot, by filtering those of its partition.
 fn keys_in(slot: u16, arguments: &Arguments<'_>, session: &Session, node: &Node) -> Step {
     let most = match arguments.len() {
         3 => None,

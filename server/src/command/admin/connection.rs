@@ -1,4 +1,4 @@
-//! Greeting, naming, leaving.
+//! Connection commands: `PING`, `HELLO`, `AUTH`, `CLIENT`, `RESET`, `QUIT` and others.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -28,30 +28,30 @@ pub(crate) static COMMANDS: &[Command] = &[
         &["fast", "pubsub-mode", ANYWHERE],
         NO_KEYS,
         GROUP,
-        "Answers, or says what it was told.",
+        "Returns PONG, or the given message.",
         ping,
     ),
-    on_connection("ECHO", 2, &["fast", ANYWHERE], NO_KEYS, GROUP, "Says what it was told.", echo),
-    on_connection("AUTH", -2, &["fast", "noscript", "no-auth"], NO_KEYS, GROUP, "Says who the client is.", auth),
+    on_connection("ECHO", 2, &["fast", ANYWHERE], NO_KEYS, GROUP, "Returns the given message.", echo),
+    on_connection("AUTH", -2, &["fast", "noscript", "no-auth"], NO_KEYS, GROUP, "Authenticates the client.", auth),
     on_connection(
         "HELLO",
         -1,
         &["fast", "noscript", "no-auth"],
         NO_KEYS,
         GROUP,
-        "Chooses RESP2 or RESP3; tells about the server.",
+        "Selects RESP2 or RESP3 and describes the server.",
         hello,
     ),
-    on_connection("SELECT", 2, &["fast"], NO_KEYS, GROUP, "There is one database, number 0.", select),
-    on_connection("QUIT", -1, ANYTIME, NO_KEYS, GROUP, "Ends the connection.", quit),
-    on_connection("RESET", 1, ANYTIME, NO_KEYS, GROUP, "Makes the connection as it was when it was new.", reset),
+    on_connection("SELECT", 2, &["fast"], NO_KEYS, GROUP, "Selects database 0, the only one.", select),
+    on_connection("QUIT", -1, ANYTIME, NO_KEYS, GROUP, "Closes the connection.", quit),
+    on_connection("RESET", 1, ANYTIME, NO_KEYS, GROUP, "Restores the connection's initial state.", reset),
     on_connection(
         "CLIENT",
         -2,
         &["noscript"],
         NO_KEYS,
         GROUP,
-        "ID, INFO, LIST, KILL, SETNAME, GETNAME, SETINFO, TRACKING and more.",
+        "Manages connections: ID, INFO, LIST, KILL, SETNAME, GETNAME, SETINFO, TRACKING and more.",
         client,
     )
     .subcommands(subcommands::CLIENT),
@@ -250,8 +250,8 @@ fn client_type(arguments: &Arguments<'_>, at: usize) -> Result<ClientType, Reply
     ClientType::parse(&name).ok_or_else(|| Reply::error(format!("ERR Unknown client type '{name}'")))
 }
 
-/// `KILL address`, or `KILL [ID n] [TYPE t] [ADDR a] [LADDR a] [USER u] [SKIPME yes | no]` with the number of those that
-/// go.
+/// `KILL address`, or `KILL [ID n] [TYPE t] [ADDR a] [LADDR a] [USER u] [SKIPME yes | no]`, which returns the number of
+/// clients closed.
 fn kill(arguments: &Arguments<'_>, session: &Session, node: &Node) -> Reply {
     let (mut id, mut kind, mut address, mut local, mut user, mut skips_me) = (None, None, None, None, None, true);
     let is_old = arguments.len() == 3;
@@ -303,7 +303,7 @@ fn kill(arguments: &Arguments<'_>, session: &Session, node: &Node) -> Reply {
     }
 }
 
-/// `UNBLOCK id [TIMEOUT | ERROR]`: whether it waited.
+/// `UNBLOCK id [TIMEOUT | ERROR]`: returns whether the client was blocked.
 fn unblock(arguments: &Arguments<'_>, node: &Node) -> Reply {
     let with_error = match arguments.len() {
         3 => false,
@@ -320,7 +320,7 @@ fn unblock(arguments: &Arguments<'_>, node: &Node) -> Reply {
     }
 }
 
-/// `REPLY ON | OFF | SKIP`: which of the connection's commands are answered; but for ON, this one is not.
+/// `REPLY ON | OFF | SKIP`: sets the reply mode. Only `ON` is itself answered.
 fn answer_from_now_on(arguments: &Arguments<'_>, session: &mut Session) -> Reply {
     session.replies = match (arguments.word(2).as_str(), session.replies) {
         ("ON", _) => Replies::On,
@@ -356,7 +356,7 @@ fn set_library(arguments: &Arguments<'_>, session: &Session) -> Reply {
 
 fn set_name(name: &[u8], session: &Session) -> Result<(), Reply> {
     if name.len() > CLIENT_NAME_BYTES {
-        return Err(Reply::error(format!("ERR a client's name takes up to {CLIENT_NAME_BYTES} bytes")));
+        return Err(Reply::error(format!("ERR a client name is limited to {CLIENT_NAME_BYTES} bytes")));
     }
     if name.iter().any(|byte| !(b'!'..=b'~').contains(byte)) {
         return Err(Reply::error("ERR Client names cannot contain spaces, newlines or special characters."));

@@ -15,12 +15,12 @@ pub(crate) static COMMANDS: &[Command] = &[on_connection(
     &["admin", "noscript", "loading", "stale", IN_TURN],
     NO_KEYS,
     "server",
-    "From now on shows every command that clients send to this node.",
+    "Streams the commands that clients send to this node.",
     monitor,
 )];
 
 fn monitor(_: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
-    // Who monitors already hears nothing new, not even that.
+    // A repeated `MONITOR` gets no reply.
     if session.monitors {
         return Step::Replies(Vec::new());
     }

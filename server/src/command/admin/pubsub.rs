@@ -23,7 +23,7 @@ pub(crate) static COMMANDS: &[Command] = &[
         &["pubsub", "pubsub-mode", IN_TURN],
         NO_KEYS,
         "pubsub",
-        "Follows channels; __dot__:merges has the merges of this node.",
+        "Subscribes to channels; __dot__:merges reports this node's merges.",
         subscribe,
     )
     .with(Flags::SUBSCRIBES),
@@ -33,7 +33,7 @@ pub(crate) static COMMANDS: &[Command] = &[
         &["pubsub", "pubsub-mode", IN_TURN],
         NO_KEYS,
         "pubsub",
-        "Follows channels by pattern, such as __dot__:merges:user:*.",
+        "Subscribes to channel patterns, such as __dot__:merges:user:*.",
         psubscribe,
     )
     .with(Flags::SUBSCRIBES),
@@ -43,7 +43,7 @@ pub(crate) static COMMANDS: &[Command] = &[
         &["pubsub", "pubsub-mode", IN_TURN],
         NO_KEYS,
         "pubsub",
-        "Leaves channels.",
+        "Unsubscribes from channels.",
         unsubscribe,
     ),
     on_connection(
@@ -52,7 +52,7 @@ pub(crate) static COMMANDS: &[Command] = &[
         &["pubsub", "pubsub-mode", IN_TURN],
         NO_KEYS,
         "pubsub",
-        "Leaves patterns.",
+        "Unsubscribes from channel patterns.",
         punsubscribe,
     ),
     on_connection(
@@ -61,7 +61,7 @@ pub(crate) static COMMANDS: &[Command] = &[
         &["pubsub", "fast", ANYWHERE],
         NO_KEYS,
         "pubsub",
-        "Sends a message to the channel's subscribers on all nodes; says how many this node has.",
+        "Sends a message to a channel's subscribers on all nodes, and returns their number on this node.",
         publish,
     )
     .with(Flags::PUBLISHES),
@@ -71,7 +71,7 @@ pub(crate) static COMMANDS: &[Command] = &[
         &["pubsub", "pubsub-mode", IN_TURN],
         ALL_KEYS,
         "pubsub",
-        "Follows channels of one slot; here they reach all nodes as others do.",
+        "Subscribes to shard channels, whose messages reach all nodes like any others.",
         ssubscribe,
     )
     .with(Flags::SUBSCRIBES),
@@ -81,7 +81,7 @@ pub(crate) static COMMANDS: &[Command] = &[
         &["pubsub", "pubsub-mode", IN_TURN],
         ALL_KEYS,
         "pubsub",
-        "Leaves channels of a slot.",
+        "Unsubscribes from shard channels.",
         sunsubscribe,
     ),
     on_connection(
@@ -90,7 +90,7 @@ pub(crate) static COMMANDS: &[Command] = &[
         &["pubsub", "fast", ANYWHERE],
         ONE_KEY,
         "pubsub",
-        "Sends a message to the subscribers of a slot's channel on all nodes; says how many this node has.",
+        "Sends a message to a shard channel's subscribers on all nodes, and returns their number on this node.",
         spublish,
     )
     .with(Flags::PUBLISHES),
@@ -100,7 +100,7 @@ pub(crate) static COMMANDS: &[Command] = &[
         &["pubsub"],
         NO_KEYS,
         "pubsub",
-        "CHANNELS, NUMSUB, NUMPAT, SHARDCHANNELS, SHARDNUMSUB of this node.",
+        "Describes this node's subscriptions: CHANNELS, NUMSUB, NUMPAT, SHARDCHANNELS, SHARDNUMSUB.",
         pubsub,
     )
     .subcommands(subcommands::PUBSUB),
@@ -218,7 +218,8 @@ fn spublish(arguments: &Arguments<'_>, _: &mut Session, node: &Arc<Node>) -> Ste
 fn tell(arguments: &Arguments<'_>, node: &Arc<Node>, topic: Topic) -> Step {
     let (channel, payload) = (arguments.get(1), arguments.get(2));
     if channel.starts_with(merge_report::CHANNEL) {
-        return Reply::error("ERR merges are said by the nodes themselves: publish to another channel").into();
+        return Reply::error("ERR this channel is reserved for the nodes' merge reports: publish to another channel")
+            .into();
     }
     if let Err(refused) = check_name(node, channel) {
         return refused.into();

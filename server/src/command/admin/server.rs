@@ -1,4 +1,4 @@
-//! The server about itself.
+//! Server commands: `INFO`, `CONFIG`, `COMMAND`, `SLOWLOG`, `SHUTDOWN` and others.
 
 use std::fmt::Write as _;
 use std::sync::Arc;
@@ -28,7 +28,7 @@ use crate::storage::disk::Durability;
 
 const GROUP: &str = "server";
 
-/// The setting that says which events of keys are published.
+/// The setting that selects keyspace notifications.
 const NOTIFY: &str = "notify-keyspace-events";
 
 pub(crate) static COMMANDS: &[Command] = &[
@@ -38,7 +38,7 @@ pub(crate) static COMMANDS: &[Command] = &[
         &["loading", "stale", IN_TURN],
         NO_KEYS,
         GROUP,
-        "What is known of this node, as text.",
+        "Returns this node's state and statistics as text.",
         info,
     )
     .categories(&["dangerous", "slow"]),
@@ -48,7 +48,7 @@ pub(crate) static COMMANDS: &[Command] = &[
         &["admin", "noscript"],
         NO_KEYS,
         GROUP,
-        "GET pattern ..; SET name value ..; RESETSTAT; REWRITE.",
+        "Reads and changes this node's settings: GET pattern ..; SET name value ..; RESETSTAT; REWRITE.",
         config,
     )
     .subcommands(subcommands::CONFIG),
@@ -58,7 +58,7 @@ pub(crate) static COMMANDS: &[Command] = &[
         &["loading", "stale"],
         NO_KEYS,
         "server",
-        "COUNT, LIST, INFO, DOCS, GETKEYS.",
+        "Describes the commands: COUNT, LIST, INFO, DOCS, GETKEYS.",
         command,
     )
     .categories(&["connection", "slow"])
@@ -69,10 +69,10 @@ pub(crate) static COMMANDS: &[Command] = &[
         &["loading", "stale", "fast", ANYWHERE],
         NO_KEYS,
         GROUP,
-        "Seconds and microseconds since 1970.",
+        "Returns the Unix time in seconds and microseconds.",
         time,
     ),
-    on_connection("ROLE", 1, &["loading", "stale", "fast"], NO_KEYS, GROUP, "Every node is a master.", role)
+    on_connection("ROLE", 1, &["loading", "stale", "fast"], NO_KEYS, GROUP, "Returns master, on every node.", role)
         .categories(&["admin", "dangerous", "fast"]),
     on_connection(
         "LASTSAVE",
@@ -80,36 +80,52 @@ pub(crate) static COMMANDS: &[Command] = &[
         &["loading", "stale", "fast"],
         NO_KEYS,
         GROUP,
-        "Now: what is answered is kept.",
+        "Returns the current time: writes need no snapshot.",
         lastsave,
     )
     .categories(&["admin", "dangerous", "fast"]),
-    on_connection("SAVE", 1, &["admin"], NO_KEYS, GROUP, "Nothing: what is answered is kept.", save),
-    on_connection("BGSAVE", -1, &["admin"], NO_KEYS, GROUP, "Nothing: what is answered is kept.", bgsave),
+    on_connection("SAVE", 1, &["admin"], NO_KEYS, GROUP, "Does nothing: writes need no snapshot.", save),
+    on_connection("BGSAVE", -1, &["admin"], NO_KEYS, GROUP, "Does nothing: writes need no snapshot.", bgsave),
     on_connection(
         "BGREWRITEAOF",
         1,
         &["admin"],
         NO_KEYS,
         GROUP,
-        "Nothing: the engine compacts by itself.",
+        "Does nothing: the storage engine compacts automatically.",
         bgrewriteaof,
     ),
-    on_connection("SLOWLOG", -2, &["admin"], NO_KEYS, GROUP, "GET, LEN, RESET: commands that took long.", slowlog)
-        .subcommands(subcommands::SLOWLOG),
+    on_connection(
+        "SLOWLOG",
+        -2,
+        &["admin"],
+        NO_KEYS,
+        GROUP,
+        "Reads or clears the log of slow commands: GET, LEN, RESET.",
+        slowlog,
+    )
+    .subcommands(subcommands::SLOWLOG),
     on_connection(
         "LATENCY",
         -2,
         &["admin"],
         NO_KEYS,
         GROUP,
-        "HISTOGRAM [family ..]: how long commands took; LATEST, HISTORY: nothing.",
+        "Returns latencies by command group: HISTOGRAM [group ..]. LATEST and HISTORY are always empty.",
         latency,
     )
     .subcommands(subcommands::LATENCY),
-    on_connection("MODULE", -2, &["admin", "noscript"], NO_KEYS, GROUP, "LIST: there are none.", module)
-        .subcommands(subcommands::MODULE),
-    on_connection("SHUTDOWN", -1, &["admin", "noscript"], NO_KEYS, GROUP, "Ends this node's process.", shutdown),
+    on_connection(
+        "MODULE",
+        -2,
+        &["admin", "noscript"],
+        NO_KEYS,
+        GROUP,
+        "Returns an empty LIST: modules are not supported.",
+        module,
+    )
+    .subcommands(subcommands::MODULE),
+    on_connection("SHUTDOWN", -1, &["admin", "noscript"], NO_KEYS, GROUP, "Shuts this node down.", shutdown),
 ];
 
 fn time(_: &Arguments<'_>, _: &mut Session, _: &Arc<Node>) -> Step {
@@ -165,13 +181,13 @@ fn latency(arguments: &Arguments<'_>, _: &mut Session, node: &Arc<Node>) -> Step
         "HISTOGRAM" => histograms(arguments, node),
         "LATEST" | "HISTORY" => Reply::Array(Vec::new()),
         "RESET" => Reply::Integer(0),
-        "DOCTOR" => Reply::Verbatim("Nothing is recorded; SLOWLOG GET has commands that took long.".to_owned()),
+        "DOCTOR" => Reply::Verbatim("No latency events are recorded; SLOWLOG GET lists slow commands.".to_owned()),
         _ => Reply::error(format!("ERR unknown subcommand '{}'. Try LATENCY HELP.", arguments.text(1))),
     };
     reply.into()
 }
 
-/// As Redis has it, but by family of commands (`COMMAND DOCS` has the group of each).
+/// Returns histograms in Redis' format, but per command group (`COMMAND DOCS` has each command's group).
 fn histograms(arguments: &Arguments<'_>, node: &Node) -> Reply {
     let is_wanted =
         |family: &str| arguments.len() == 2 || arguments.skip(2).any(|it| it.eq_ignore_ascii_case(family.as_bytes()));
@@ -196,7 +212,7 @@ fn module(arguments: &Arguments<'_>, _: &mut Session, _: &Arc<Node>) -> Step {
     }
 }
 
-/// What was answered is on disk as far as was promised; the next start reads it.
+/// Saves no snapshot: acknowledged writes are already as durable as the durability mode promises.
 fn shutdown(arguments: &Arguments<'_>, _: &mut Session, node: &Arc<Node>) -> Step {
     let words: Vec<String> = (1..arguments.len()).map(|at| arguments.word(at)).collect();
     let says = |word: &str| words.iter().any(|said| said == word);
@@ -208,14 +224,14 @@ fn shutdown(arguments: &Arguments<'_>, _: &mut Session, node: &Arc<Node>) -> Ste
         return Reply::error("ERR No shutdown in progress.").into();
     }
     node.stop.notify_one();
-    // Nothing is said, as in Redis: clients take an answer for a refusal.
+    // No reply, as in Redis: clients treat any reply as a failure.
     Step::Replies(Vec::new())
 }
 
 fn info(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
     let wanted: Vec<String> =
         arguments.skip(1).map(|name| String::from_utf8_lossy(name).to_ascii_lowercase()).collect();
-    // Keys are counted everywhere, and only for whoever wants to know.
+    // Counting keys asks every partition, so do it only on request.
     let counts = is_wanted("Keyspace", &wanted);
     let asked = if counts { everywhere_nearby(session, node, &Operation::Count) } else { Vec::new() };
     Step::ask_all(asked, move |answers, node| Reply::Verbatim(describe(node, counted(&answers), &wanted)))
@@ -364,7 +380,7 @@ fn describe(node: &Node, keys: u64, wanted: &[String]) -> String {
     text
 }
 
-/// Bytes as Redis has them for people: `1.50M`.
+/// Formats a size as Redis does: `1.50M`.
 fn in_words(bytes: u64) -> String {
     let units = [(1 << 30, "G"), (1 << 20, "M"), (1 << 10, "K")];
     match units.into_iter().find(|(size, _)| bytes >= *size) {
@@ -373,13 +389,12 @@ fn in_words(bytes: u64) -> String {
     }
 }
 
-/// Seconds of the processors that this process has had, its own and the system's on its behalf; 0 where the system does
-/// not say.
+/// Returns the process's user and system CPU time in seconds, or 0 if the system does not report it.
 fn cpu_times() -> [f64; 2] {
     let stat = std::fs::read_to_string("/proc/self/stat").unwrap_or_default();
-    // What is before it is the name, in parentheses, which may have any characters.
+    // Skip the process name, which is in parentheses and may contain any character.
     let mut fields = stat.rsplit(") ").next().unwrap_or_default().split(' ').skip(11);
-    // Linux counts in hundredths for whoever reads this.
+    // Linux reports these in hundredths of a second.
     [(); 2].map(|()| fields.next().and_then(|ticks| ticks.parse::<f64>().ok()).unwrap_or(0.0) / 100.0)
 }
 
@@ -400,12 +415,12 @@ fn config(arguments: &Arguments<'_>, _: &mut Session, node: &Arc<Node>) -> Step 
         return config_set(arguments, node).into();
     }
     if (arguments.is(1, "RESETSTAT") || arguments.is(1, "REWRITE")) && arguments.len() == 2 {
-        // Flags and environment decide at the next start.
+        // `REWRITE` always fails: changed settings do not outlive the process.
         return if arguments.is(1, "RESETSTAT") {
             node.stats.reset();
             Reply::ok().into()
         } else if node.options.config.is_some() {
-            Reply::error("ERR the configuration file is the operator's, and is not written: change it by hand").into()
+            Reply::error("ERR the server never rewrites its configuration file: edit it by hand").into()
         } else {
             Reply::error("ERR The server is running without a config file").into()
         };
@@ -439,7 +454,7 @@ fn config_get(arguments: &Arguments<'_>, node: &Node) -> Reply {
         ("timeout", "0".to_owned()),
     ];
     values.extend(node.config.all().map(|setting| (setting.name, setting.to_string())));
-    // What it was started with, where that cannot be changed.
+    // Add the startup options that cannot be changed.
     for setting in node.options.in_force.iter().filter(|setting| !setting.is_secret) {
         if !values.iter().any(|(known, _)| *known == setting.name) {
             values.push((&setting.name, setting.value.clone().unwrap_or_default()));
@@ -455,13 +470,13 @@ fn config_get(arguments: &Arguments<'_>, node: &Node) -> Reply {
     )
 }
 
-/// Where the data is, whatever directory the process was started in.
+/// Returns the absolute path of the data directory, or an empty string for an in-memory node.
 pub(crate) fn directory(node: &Node) -> String {
     let path = std::path::absolute(&node.options.data).unwrap_or_else(|_| node.options.data.clone());
     if node.options.is_in_memory() { String::new() } else { path.display().to_string() }
 }
 
-/// Changes all that is named, or nothing.
+/// Applies all of the given settings, or none.
 fn config_set(arguments: &Arguments<'_>, node: &Node) -> Reply {
     let (mut numbers, mut events) = (Vec::new(), None);
     for at in (2..arguments.len()).step_by(2) {
@@ -523,7 +538,7 @@ fn listed(arguments: &Arguments<'_>) -> Result<Vec<String>, Reply> {
         5 if arguments.is(2, "FILTERBY") => {
             let (by, what) = (arguments.word(3), arguments.text(4).to_ascii_lowercase());
             match by.as_str() {
-                // There are none.
+                // There are no modules.
                 "MODULE" => Box::new(|_| false),
                 "ACLCAT" => Box::new(move |command| {
                     categories::shown(command, None).into_iter().any(|of| of.trim_start_matches('@') == what)
@@ -539,15 +554,15 @@ fn listed(arguments: &Arguments<'_>) -> Result<Vec<String>, Reply> {
     Ok(shown().filter(|command| is_wanted(command)).map(|command| command.name.to_ascii_lowercase()).collect())
 }
 
-/// Those that are clients' business.
+/// Iterates over the commands that are not internal.
 fn shown() -> impl Iterator<Item = &'static Command> {
     all().filter(|command| !command.has(Flags::HIDDEN))
 }
 
-/// Flags that are only ours.
+/// Internal flags, which `COMMAND` does not report.
 const OWN_FLAGS: &[&str] = &["pubsub-mode", "no-queue", "no-auth", "hidden", IN_TURN, ANYWHERE, ALL];
 
-/// Its keys are found by asking `COMMAND GETKEYS` only.
+/// The flag that tells clients to find the keys with `COMMAND GETKEYS`.
 const MOVABLE: &str = "movablekeys";
 
 /// `command` or `command|subcommand`.
@@ -560,7 +575,7 @@ fn entry(command: &Command, sub: Option<&Subcommand>) -> Reply {
     let own = (command.arity, command.flags, command.keys);
     let (arity, flags, keys) = sub.map_or(own, |sub| (sub.arity, sub.flags, sub.keys));
     let (first, last, step) = keys.fixed();
-    // Without this, clients of clusters look for its first key at a fixed place.
+    // Without this flag, cluster clients look for the first key at a fixed position.
     let moves = (sub.is_none() && !flags.contains(&MOVABLE) && command.has_movable_keys()).then_some(&MOVABLE);
     let flags = flags.iter().filter(|flag| !OWN_FLAGS.contains(flag)).chain(moves);
     let within = if sub.is_none() { command.subcommands } else { &[] };

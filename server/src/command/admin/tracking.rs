@@ -1,4 +1,4 @@
-//! CLIENT TRACKING, CACHING, TRACKINGINFO and GETREDIR, and what a command does to what its client may keep.
+//! Client-side caching: `CLIENT TRACKING`, `CACHING`, `TRACKINGINFO` and `GETREDIR`, and the tracking of reads.
 
 use std::sync::Arc;
 
@@ -28,11 +28,9 @@ pub(crate) fn tracking(arguments: &Arguments<'_>, session: &mut Session, node: &
 }
 
 fn set(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Result<(), Reply> {
-    // Whoever asks over HTTP is gone before anything could be told, and nobody would take back what he has asked for.
+    // An HTTP client is gone before any invalidation could be sent, and its registration would never be removed.
     if node.clients.find(session.id).is_none() {
-        return Err(Reply::error(
-            "ERR CLIENT TRACKING needs a connection of its own, at which it is told what is void",
-        ));
+        return Err(Reply::error("ERR CLIENT TRACKING needs a connection of its own to receive invalidation messages"));
     }
     let (mut redirect, mut prefixes, mut own) = (0, Vec::new(), Own::Told);
     let (mut broadcast, mut opt_in, mut opt_out, mut at) = (false, false, false, 3);
@@ -95,7 +93,7 @@ fn set(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Re
         check_owns_all(node)?;
         prefixes.extend(session.tracking.iter().flat_map(|before| before.prefixes.iter().cloned()));
         if prefixes.len() > PREFIXES {
-            return Err(Reply::error(format!("ERR a client follows up to {PREFIXES} prefixes")));
+            return Err(Reply::error(format!("ERR a client can track at most {PREFIXES} prefixes")));
         }
     }
     let inbox = node.clients.find(redirect).unwrap_or_else(|| Arc::clone(&session.client));
@@ -106,7 +104,7 @@ fn set(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Re
     Ok(())
 }
 
-/// One that is part of another would be told twice.
+/// Refuses overlapping prefixes, which would invalidate a key twice.
 fn check_overlap(new: &[Vec<u8>], others: &[Vec<u8>], what: &str) -> Result<(), Reply> {
     let shown = |prefix: &[u8]| String::from_utf8_lossy(prefix).into_owned();
     for (one, other) in new.iter().flat_map(|one| others.iter().map(move |other| (one, other))) {
@@ -121,15 +119,15 @@ fn check_overlap(new: &[Vec<u8>], others: &[Vec<u8>], what: &str) -> Result<(), 
     Ok(())
 }
 
-/// Whoever does not own everything does not hear of everything.
+/// Checks that this node owns every partition, because only then does it see every change.
 fn check_owns_all(node: &Node) -> Result<(), Reply> {
     let owned = PartitionId::all().filter(|partition| owns(node, *partition)).count();
     if owned == PartitionId::all().count() {
         return Ok(());
     }
     Err(Reply::error(format!(
-        "ERR BCAST needs a node that owns every key, and this one owns {owned} of {} partitions: without BCAST every node tells of what \
-         was read",
+        "ERR BCAST needs a node that owns every key, and this one owns {owned} of {} partitions: tracking without BCAST works on \
+         every node",
         PartitionId::all().count()
     )))
 }
@@ -138,7 +136,7 @@ fn owns(node: &Node, partition: PartitionId) -> bool {
     node.view().replicas(partition).serving.contains(&node.id)
 }
 
-/// The connection is not told any more.
+/// Turns tracking off for the connection.
 pub(crate) fn end(session: &mut Session, node: &Node) {
     if session.tracking.take().is_some() {
         session.client.track(None);
@@ -191,7 +189,8 @@ pub(crate) fn redirection(session: &Session) -> Reply {
     Reply::Integer(session.tracking.as_ref().map_or(-1, |choice| choice.redirect as i64))
 }
 
-/// Remembers what a command reads, and says behind its reply what was void meanwhile, or can never be promised here.
+/// Runs a command and tracks the keys that it reads. After the reply, invalidates those that changed meanwhile or that
+/// this node does not own.
 pub(crate) fn around(
     begin: impl FnOnce(&mut Session) -> Step,
     command: &Command,
@@ -205,13 +204,13 @@ pub(crate) fn around(
     };
     let Some(choice) = &mut session.tracking else { return begin(session) };
     let takes = choice.takes_next() && !keys.is_empty();
-    // What was said of the next command is of what MULTI gathers, and of the command within this one.
+    // `CLIENT CACHING` carries over to the commands that `MULTI` queues, and to the one that `DOT.WITH` wraps.
     choice.caching &= matches!(command.name, "CLIENT" | "MULTI" | "DOT.WITH");
     let is_untold = choice.own == Own::Untold;
     let begin = |session: &mut Session| {
         let (step, id, node) = (begin(session), session.id, Arc::clone(node));
         step.map_reply(move |reply| {
-            // What has failed may have changed something all the same, and its client does not know what.
+            // A failed write may still take effect, and the client cannot tell on which keys.
             if is_untold && matches!(&reply, Reply::Error(why) if why.starts_with("NOQUORUM")) {
                 node.tracking.tell_of_all(id);
             }
@@ -232,7 +231,7 @@ pub(crate) fn around(
     })
 }
 
-/// The keys that a command reads; those of a script may be.
+/// Returns the keys that a command reads. All keys of a script count.
 fn read_keys(command: &Command, arguments: &Arguments<'_>) -> Vec<Vec<u8>> {
     let reads = command.has(Flags::READ_ONLY) || command.keys == KeySpec::Scripted;
     let named = if reads { command.keys.of(arguments).unwrap_or_default() } else { Vec::new() };

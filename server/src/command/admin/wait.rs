@@ -1,4 +1,4 @@
-//! WAIT and WAITAOF: how many owners hold what this connection has written last, in memory or on disk.
+//! `WAIT` and `WAITAOF`: count the owners that hold the connection's last write, in memory or on disk.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,7 +21,7 @@ pub(crate) static COMMANDS: &[Command] = &[
         &["noscript", "blocking", IN_TURN, ANYWHERE],
         NO_KEYS,
         "generic",
-        "Waits until so many other owners hold the last write; says how many do.",
+        "Waits until a number of other owners hold this connection's last write, and returns how many do.",
         wait,
     )
     .categories(&["connection", "slow"]),
@@ -31,16 +31,16 @@ pub(crate) static COMMANDS: &[Command] = &[
         &["noscript", "blocking", IN_TURN, ANYWHERE],
         NO_KEYS,
         "generic",
-        "Waits until one owner, and so many others, have the last write on disk; says whether and how many have.",
+        "Waits until one owner and a number of others have the last write on disk, and returns both counts.",
         wait_for_disk,
     )
     .categories(&["connection", "slow"]),
 ];
 
-/// How often the owners are asked.
+/// The interval between polls of the owners.
 const AGAIN: Duration = Duration::from_millis(10);
 
-/// What is waited for: holders of the last write, one of whom is the master, as Redis would have it.
+/// The number of holders of the last write to wait for. One of them counts as Redis' master.
 struct Wanted {
     operation: Operation,
     holders: usize,
@@ -75,7 +75,7 @@ fn wait_for_disk(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<No
     let (true, Some([local, others, timeout_ms])) = (reason.is_empty(), numbers.as_deref()) else {
         return Reply::error(reason).into();
     };
-    // Whatever is said of others, one more has it: the first counts as the master.
+    // Wait for one holder more than `others`, because the first counts as the master.
     let holders = if *others > 0 { others.unsigned_abs() as usize + 1 } else { *local as usize };
     let wanted = Wanted { operation: Operation::ExplainStored, holders, timeout_ms: timeout_ms.unsigned_abs() };
     wanted.step(session, node, |holders| Reply::array([holders.min(1) as i64, holders.saturating_sub(1) as i64]))
@@ -85,7 +85,7 @@ impl Wanted {
     fn step(self, session: &Session, node: &Arc<Node>, reply: fn(usize) -> Reply) -> Step {
         let written = session.last_write.get();
         if written.is_empty() {
-            // Whoever is there has all of nothing; this node has a disk, or not.
+            // With no write, every reachable owner counts. For `WAITAOF`, this node counts only if it is durable.
             let view = node.view();
             let has_none = self.operation == Operation::ExplainStored && node.options.promises_no_disk();
             let counts = |other: &&NodeId| view.alive.contains(other) && !(has_none && **other == node.id);
@@ -97,10 +97,10 @@ impl Wanted {
         let (asked, node): (Vec<(Request, Context)>, _) = (written.into_iter().map(ask).collect(), Arc::clone(node));
         let (waits, wanted) = (session.has_connection(), self.holders);
         Step::Wait(Box::pin(async move {
-            // Who has said so once holds it.
+            // Keep the highest count: an owner that has confirmed once still holds the write.
             let mut most = 0;
             loop {
-                // Who has not said so by then is not counted.
+                // An owner that has not confirmed by the timeout is not counted.
                 let left_ms = deadline.map(|deadline| deadline.saturating_duration_since(Instant::now()).as_millis());
                 let asking: Vec<_> = asked
                     .iter()
@@ -125,7 +125,7 @@ impl Wanted {
     }
 }
 
-/// How many owners hold these events.
+/// Counts the owners that hold these events.
 fn holders_of(answer: Answer, own: &Context) -> usize {
     let Answer::Explained(reports) = answer else { return 0 };
     let owners = reports.iter().filter(|(_, part, _)| *part == Part::Owner);

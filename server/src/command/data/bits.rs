@@ -1,4 +1,4 @@
-//! Bits of strings: read and written as parts of the one cell, by what the coordinator sees.
+//! Bitmap commands. A bitmap is a string in one cell, so each write edits the value that the coordinator sees.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -29,39 +29,39 @@ use crate::resp::{Reply, parse_integer};
 const GROUP: &str = "bitmap";
 
 pub(crate) static COMMANDS: &[Command] = &[
-    on_coordinator("SETBIT", 4, WRITE, ONE_KEY, GROUP, "Writes a bit.", setbit)
+    on_coordinator("SETBIT", 4, WRITE, ONE_KEY, GROUP, "Sets or clears one bit.", setbit)
         .with(Flags::READS_STRING)
         .access(KeyAccess::All(Access::BOTH))
         .notifies(Events::IfWritten("setbit")),
-    on_connection("GETBIT", 3, READ_FAST, ONE_KEY, GROUP, "A bit.", getbit),
-    on_connection("BITCOUNT", -2, READ, ONE_KEY, GROUP, "How many bits are set.", bitcount),
-    on_connection("BITPOS", -3, READ, ONE_KEY, GROUP, "The first bit of a kind.", bitpos),
+    on_connection("GETBIT", 3, READ_FAST, ONE_KEY, GROUP, "Returns one bit.", getbit),
+    on_connection("BITCOUNT", -2, READ, ONE_KEY, GROUP, "Returns the number of set bits.", bitcount),
+    on_connection("BITPOS", -3, READ, ONE_KEY, GROUP, "Returns the offset of the first 1 or 0 bit.", bitpos),
     on_connection(
         "BITOP",
         -4,
         WRITE_IN_TURN,
         KeySpec::Fixed(2, -1, 1),
         GROUP,
-        "Combines strings bit by bit; reads, then writes.",
+        "Combines strings bit by bit and stores the result; not atomic.",
         bitop,
     )
     .access(KeyAccess::FirstAndRest(Access::WRITE, Access::READ)),
-    on_coordinator("BITFIELD", -2, WRITE, ONE_KEY, GROUP, "Reads and writes integers of any width.", bitfield)
+    on_coordinator("BITFIELD", -2, WRITE, ONE_KEY, GROUP, "Reads and writes integers at bit offsets.", bitfield)
         .with(Flags::READS_STRING)
         .access(KeyAccess::ByArguments(access::of_bitfield))
         .notifies(Events::IfWritten("setbit")),
-    on_connection("BITFIELD_RO", -2, READ_FAST, ONE_KEY, GROUP, "Reads integers of any width.", bitfield_ro),
+    on_connection("BITFIELD_RO", -2, READ_FAST, ONE_KEY, GROUP, "Reads integers at bit offsets.", bitfield_ro),
 ];
 
-/// How many different keys BITOP reads at once.
+/// The maximum number of distinct source keys of `BITOP`.
 const BITOP_KEYS: usize = 64;
 
-/// The greatest bit a value can have, plus one.
+/// Returns the maximum length of a value in bits.
 fn bits_most(node: &Node) -> u64 {
     node.config.max_value_bytes.get().saturating_mul(8)
 }
 
-/// The greatest bit that Redis' strings can have, plus one: it may be asked for, though no value here is so long.
+/// The maximum length of a Redis string in bits. `GETBIT` accepts offsets up to it, even beyond the value limit here.
 const BITS_OF_REDIS: u64 = 1 << 32;
 
 fn offset(arguments: &Arguments<'_>, at: usize, below: u64) -> Result<usize, Refused> {
@@ -119,7 +119,7 @@ fn getbit(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) ->
     }
 }
 
-/// Places from one to another, in bytes or bits.
+/// An inclusive range of bytes or bits.
 #[derive(Clone, Copy)]
 struct Span {
     from: i64,
@@ -138,7 +138,7 @@ impl Span {
         Ok(Self { from: arguments.integer(at)?, to: arguments.integer(at + 1)?, in_bits })
     }
 
-    /// As places of bits, cut to the value in this way.
+    /// Converts the range into bit offsets, clamped to the value by `cut`.
     fn bits(self, value: &[u8], cut: fn(usize, i64, i64) -> std::ops::Range<usize>) -> std::ops::Range<usize> {
         if self.in_bits {
             return cut(value.len() * 8, self.from, self.to);
@@ -189,7 +189,7 @@ fn bitpos(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) ->
             let bits = span.bits(&value, cut_range);
             let end = bits.end;
             let is_empty = bits.is_empty();
-            // Whole bytes without such a bit are passed over.
+            // Skip whole bytes that lack the bit.
             let barren = if wanted { 0 } else { u8::MAX };
             let mut at = bits.start;
             while at < end {
@@ -201,7 +201,7 @@ fn bitpos(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) ->
                     at += 1;
                 }
             }
-            // Behind the last byte there are zeros, unless it was said where to end.
+            // Zeros follow the last byte, unless the client gave an end.
             if !wanted && !has_end && !is_empty { Reply::count(value.len() * 8) } else { Reply::Integer(-1) }
         }),
         Err(refused) => refused.at_once(node),
@@ -256,7 +256,7 @@ fn bitop(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> 
                 if operation == "NOT" { fold(0, first) } else { bytes.fold(first, fold) }
             });
             let result: Vec<u8> = result.collect();
-            // Nothing at all takes the key away.
+            // An empty result removes the key.
             let contents = if len == 0 { Contents::Set(Vec::new()) } else { Contents::String(ByteString(result)) };
             let put = Call::store("set", &to, contents);
             call_at(&to, &put, &asker, node).map_reply(move |reply| match reply {
@@ -267,7 +267,7 @@ fn bitop(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> 
     )
 }
 
-/// What happens to an integer that does not fit its width.
+/// The handling of an integer that does not fit its width.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Overflow {
     Wrap,
@@ -360,7 +360,7 @@ impl Field {
         }
     }
 
-    /// Where it ends, in bits.
+    /// Returns the bit offset after the field.
     fn end(self) -> usize {
         self.at + self.width as usize
     }
@@ -376,7 +376,7 @@ impl Field {
         if self.signed { (-(values / 2), values / 2 - 1) } else { (0, values - 1) }
     }
 
-    /// The sum as it fits; nothing if it must fail.
+    /// Applies the overflow rule to a sum. Returns `None` if the operation fails.
     fn fit(self, sum: i128, overflow: Overflow) -> Option<i64> {
         let (least, greatest) = self.range();
         if (least..=greatest).contains(&sum) {
@@ -396,7 +396,7 @@ impl Field {
 fn bitfield(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) -> Done {
     let fields = Field::parse_all(arguments, node)?;
     let mut value = string(keys, arguments.get(1))?.unwrap_or_default();
-    // There is room for all that is to be written, also if it does not fit its field and is not.
+    // Grow the value for every write, even one that then fails on overflow.
     let written = fields.iter().filter(|field| !matches!(field.action, Action::Get));
     let bytes = written.map(|field| field.end().div_ceil(8)).max().unwrap_or(0);
     let (mut replies, mut changed) = (Vec::with_capacity(fields.len()), bytes > value.len());
@@ -406,7 +406,7 @@ fn bitfield(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>
         let (to, told) = match field.action {
             Action::Get => (None, Some(before)),
             Action::Set(number, overflow) => {
-                // A negative number is a large one without a sign, as in Redis.
+                // For an unsigned field, a negative number wraps to a large one, as in Redis.
                 let number = if field.signed { number.into() } else { (number as u64).into() };
                 let fits = field.fit(number, overflow);
                 (fits, fits.map(|_| before))

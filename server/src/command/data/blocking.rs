@@ -1,5 +1,7 @@
-//! Commands that wait for an element: they try, and try again whenever a key they wait for has changed here, or after a
-//! while, for the keys may be changed where this node has no part in it. At each node, who has waited longest is served first.
+//! Blocking pops and moves.
+//!
+//! A blocked command retries when one of its keys changes on this node. It also polls, because this node may not own
+//! the keys. Each node serves its longest-waiting client first.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,29 +21,29 @@ use crate::request::session_clock::Seen;
 use crate::request::step::Step;
 use crate::resp::Reply;
 
-/// After so long it tries again though nothing has been heard.
+/// The polling interval of a blocked command.
 pub(crate) const AGAIN: Duration = Duration::from_millis(100);
-/// The same for keys whose changes all come by here.
+/// The polling interval if this node owns all the keys, and so sees their changes.
 pub(crate) const AGAIN_IF_SEEN: Duration = Duration::from_secs(1);
 
-/// One thing to try.
+/// A non-blocking pop or move on one key.
 struct Attempt {
     request: Request,
-    /// Asks for what must be there for it to give anything.
+    /// A read that shows whether the key has any elements.
     look: Request,
-    /// The key that is told with what it gives, where the command itself does not.
+    /// The key to add to the reply, if the inner command does not return it.
     told: Option<Vec<u8>>,
-    /// What it takes from.
+    /// The type to pop from.
     kind: CellKind,
-    /// May it take several? Then it has to be the first in line.
+    /// Whether it may pop several elements, in which case the client must be first in line.
     takes_several: bool,
-    /// Does it put that into another key?
+    /// Whether it pushes the element to another key.
     moves: bool,
     last: LastWrite,
 }
 
 impl Attempt {
-    /// What it gave; nothing if there was nothing to take.
+    /// Returns the attempt's reply, or `None` if there was nothing to pop.
     fn given(&self, answer: &Answer, node: &Node) -> Option<Reply> {
         let reply = match answer {
             Answer::Written(written) => {
@@ -61,7 +63,7 @@ impl Attempt {
         }
     }
 
-    /// Is it worth trying, by what its key is, and by whether one of so many elements is for this client?
+    /// Returns whether the attempt is worth making, given the key's type and the client's place in line.
     fn is_promising(&self, found: &Answer, has_turn: impl FnOnce(usize) -> bool) -> bool {
         let Answer::Found(found) = found else { return true };
         match found.kind {
@@ -71,7 +73,7 @@ impl Attempt {
         }
     }
 
-    /// Is its key what it moves elements from?
+    /// Returns whether this is a move whose source has the right type.
     fn can_take(&self, found: &Answer) -> bool {
         self.moves && matches!(found, Answer::Found(found) if found.kind == Some(self.kind))
     }
@@ -94,10 +96,10 @@ pub(crate) fn first_of(arguments: &Arguments<'_>, session: &Session, node: &Arc<
     begin(attempts, arguments.get(last), &keys, session, node)
 }
 
-/// Looks at the arguments of a command before anything is waited for.
+/// Validates a command's arguments before it blocks.
 type Check = fn(&Arguments<'_>) -> Result<(), Refused>;
 
-/// `LMPOP` and `ZMPOP`: takes from the first of its keys that has something.
+/// `LMPOP` and `ZMPOP`: pops from the first non-empty key.
 pub(crate) fn first_with(check: Check, arguments: &Arguments<'_>, session: &Session, node: &Arc<Node>) -> Step {
     if let Err(refused) = check(arguments) {
         return refused.at_once(node);
@@ -117,7 +119,7 @@ pub(crate) fn first_with(check: Check, arguments: &Arguments<'_>, session: &Sess
     }
 }
 
-/// The same, and waits.
+/// `BLMPOP` and `BZMPOP`: pops from the first non-empty key, or blocks.
 pub(crate) fn until_first_with(
     (name, check): (&[u8], Check),
     arguments: &Arguments<'_>,
@@ -130,7 +132,7 @@ pub(crate) fn until_first_with(
         return refused.at_once(node);
     }
     match COUNTED_LATER.of(arguments) {
-        // Also where one command could take from any: one key of a wrong type would keep it from the others.
+        // Try each key separately, even within a slot: one key of the wrong type must not hide the others.
         Ok(keys) => match one_by_one(&command, &keys, session, node) {
             Ok(attempts) => begin(attempts, arguments.get(1), &keys, session, node),
             Err(refused) => refused.into(),
@@ -139,7 +141,7 @@ pub(crate) fn until_first_with(
     }
 }
 
-/// `name numkeys key .. rest` as a command for each key.
+/// Splits `name numkeys key .. rest` into one command for each key.
 fn one_by_one(command: &[&[u8]], keys: &[&[u8]], session: &Session, node: &Node) -> Result<Vec<Attempt>, Reply> {
     let rest = command.get(2 + keys.len()..).filter(|rest| !rest.is_empty()).ok_or_else(Reply::syntax_error)?;
     let attempt = |key: &&[u8]| Attempt {
@@ -165,7 +167,7 @@ pub(crate) fn until_moved(
     let named: Vec<ByteString> = command.iter().copied().map(ByteString::from).collect();
     let inner = Arguments::kept(&named);
     let Some(found) = crate::command::spec::registry::find(inner.get(0)) else { return Reply::syntax_error().into() };
-    // Keys in two slots cannot be one command's.
+    // Source and destination must share a slot.
     if found.keys.of(&inner).is_ok_and(|all| !node.slots.are_together(all.iter().copied())) {
         return Reply::cross_slot().into();
     }
@@ -181,7 +183,7 @@ pub(crate) fn until_moved(
     begin(attempts, timeout, &[source], session, node)
 }
 
-/// What the command of this name takes.
+/// Returns the kind of cell that the named command pops.
 fn taken_by(name: &[u8]) -> CellKind {
     if matches!(name.first(), Some(b'Z' | b'z')) { CellKind::Score } else { CellKind::Item }
 }
@@ -207,9 +209,9 @@ fn begin(attempts: Vec<Attempt>, timeout: &[u8], keys: &[&[u8]], session: &Sessi
     }
     let deadline = (seconds > 0.0).then(|| Instant::now() + Duration::from_secs_f64(seconds));
     let keys: Vec<Vec<u8>> = keys.iter().map(|key| key.to_vec()).collect();
-    // Within a transaction nothing waits.
+    // Commands do not block inside a transaction.
     let (waits, seen, client) = (session.has_connection(), session.seen.clone(), session.id);
-    // Which keys are there is asked of all at once.
+    // Check all keys in one round.
     let looks = attempts.iter().map(|attempt| attempt.look.clone()).collect();
     let go_on = move |attempts: Vec<Attempt>, node: &Arc<Node>| match waits {
         true => {
@@ -233,7 +235,7 @@ fn begin(attempts: Vec<Attempt>, timeout: &[u8], keys: &[&[u8]], session: &Sessi
     )
 }
 
-/// Tries one after the other, at once: the attempts at these places, the last of them first.
+/// Makes the attempts at these indexes in turn, last index first, without blocking.
 fn try_next(
     mut promising: Vec<usize>,
     attempts: Vec<Attempt>,
@@ -277,7 +279,7 @@ async fn wait(
             }
             let answer = Seen::ask(seen, node, attempt.request.clone()).await;
             match attempt.given(&answer, node) {
-                // It was no list when this was told, and may be one again - unless that is said of where it would go.
+                // Keep waiting if the source has the wrong type, since it may change. A wrong destination is an error.
                 Some(reply) if reply == Reply::wrong_type() && !attempt.can_take(found) => {}
                 Some(reply) => return reply,
                 None => {}
@@ -291,12 +293,12 @@ async fn wait(
         }
         let again = Instant::now() + if sees_all(keys, node) { AGAIN_IF_SEEN } else { AGAIN };
         let until = deadline.map_or(again, |deadline| deadline.min(again));
-        // Whoever is woken at the last moment tries once more.
+        // The loop tries once more, even after the timeout.
         let _ = timeout_at(until, waiting.changed()).await;
     }
 }
 
-/// Does this node hear of every change of these keys?
+/// Returns whether this node owns all these keys, and so sees every change to them.
 pub(crate) fn sees_all(keys: &[Vec<u8>], node: &Node) -> bool {
     let view = node.view();
     keys.iter().all(|key| view.replicas(node.slots.partition_of(key)).serving.contains(&node.id))

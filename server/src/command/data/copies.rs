@@ -1,4 +1,5 @@
-//! Keys as values: copied, renamed, dumped, restored. A copy has of siblings the one a plain read shows.
+//! Commands on whole keys: `COPY`, `RENAME`, `DUMP`, `RESTORE`, `OBJECT` and `MEMORY`. Copies keep only winning
+//! siblings.
 
 use std::sync::Arc;
 
@@ -27,29 +28,21 @@ use crate::resp::{Reply, parse_integer};
 const GROUP: &str = "generic";
 
 pub(crate) static COMMANDS: &[Command] = &[
-    on_connection(
-        "RENAME",
-        3,
-        WRITE_IN_TURN,
-        TWO_KEYS,
-        GROUP,
-        "Gives a key another name; at one moment within a slot.",
-        rename,
-    )
-    .and_on_coordinator(rename_on_coordinator)
-    .access(KeyAccess::FirstAndRest(Access::BOTH, Access::WRITE))
-    .notifies(Events::Custom(events::rename)),
-    on_connection("RENAMENX", 3, WRITE_IN_TURN, TWO_KEYS, GROUP, "The same, if there is no such key yet.", renamenx)
+    on_connection("RENAME", 3, WRITE_IN_TURN, TWO_KEYS, GROUP, "Renames a key; atomic within a slot.", rename)
+        .and_on_coordinator(rename_on_coordinator)
+        .access(KeyAccess::FirstAndRest(Access::BOTH, Access::WRITE))
+        .notifies(Events::Custom(events::rename)),
+    on_connection("RENAMENX", 3, WRITE_IN_TURN, TWO_KEYS, GROUP, "Renames a key if the new name is free.", renamenx)
         .and_on_coordinator(renamenx_on_coordinator)
         .access(KeyAccess::FirstAndRest(Access::BOTH, Access::WRITE))
         .categories(&["keyspace", "write", "fast"])
         .notifies(Events::Custom(events::rename)),
-    on_connection("COPY", -3, WRITE_IN_TURN, TWO_KEYS, GROUP, "Copies a key; at one moment within a slot.", copy)
+    on_connection("COPY", -3, WRITE_IN_TURN, TWO_KEYS, GROUP, "Copies a key; atomic within a slot.", copy)
         .and_on_coordinator(copy_on_coordinator)
         .access(KeyAccess::FirstAndRest(Access::READ, Access::WRITE))
         .notifies(Events::Custom(events::copy)),
-    on_connection("DUMP", 2, READ, ONE_KEY, GROUP, "A key as bytes, in a format of its own.", dump),
-    on_coordinator("RESTORE", -4, WRITE, ONE_KEY, GROUP, "A key from what DUMP gave.", restore)
+    on_connection("DUMP", 2, READ, ONE_KEY, GROUP, "Serializes a key in Dotted's own format.", dump),
+    on_coordinator("RESTORE", -4, WRITE, ONE_KEY, GROUP, "Creates a key from the output of DUMP.", restore)
         .categories(&["keyspace", "write", "dangerous", "slow"])
         .notifies(Events::Custom(events::restore)),
     on_connection(
@@ -58,25 +51,25 @@ pub(crate) static COMMANDS: &[Command] = &[
         READ,
         SECOND,
         GROUP,
-        "ENCODING, REFCOUNT, IDLETIME, FREQ of a key, as Redis would have it.",
+        "Returns Redis-style details of a key: ENCODING, REFCOUNT, IDLETIME, FREQ.",
         object,
     )
     .access(KeyAccess::All(Access::NONE))
     .subcommands(subcommands::OBJECT),
-    on_connection("MEMORY", -2, READ, SECOND, "server", "USAGE key: about how many bytes it takes here.", memory)
+    on_connection("MEMORY", -2, READ, SECOND, "server", "Estimates a key's size in bytes: USAGE key.", memory)
         .access(KeyAccess::All(Access::NONE))
         .subcommands(subcommands::MEMORY),
 ];
 
-/// What to do with a key under another name.
+/// The behaviour of a rename or copy.
 #[derive(Clone, Copy)]
 struct Transfer {
     conditions: Conditions,
-    /// Is the key removed where it was?
+    /// Whether the source is removed.
     moves: bool,
-    /// What the client is told of it.
+    /// The reply on success.
     done: fn() -> Reply,
-    /// What it is told if there is no such key.
+    /// The reply if the source does not exist.
     missing: fn() -> Reply,
 }
 
@@ -139,7 +132,7 @@ fn copying(arguments: &Arguments<'_>) -> Result<Transfer, Reply> {
     Ok(copying)
 }
 
-/// Within a slot in one batch, where both keys are; across slots it is read, written and removed one after the other.
+/// Renames or copies a key: in one batch within a slot, and otherwise as a separate read, write and removal.
 fn transfer(arguments: &Arguments<'_>, session: &Session, node: &Arc<Node>, transfer: Transfer) -> Step {
     let (from, to) = (arguments.get(1), arguments.get(2));
     if node.slots.are_together([from, to]) {
@@ -154,7 +147,7 @@ fn transfer(arguments: &Arguments<'_>, session: &Session, node: &Arc<Node>, tran
         let Some(dump) = Dump::of(&found) else { return (transfer.missing)().into() };
         let event = if transfer.moves { "rename_to" } else { "copy_to" };
         let put = Call::StoreAs(event.to_owned(), to.clone().into(), Box::new(dump), transfer.conditions);
-        // Removed is what was copied: what somebody else writes under the old name meanwhile stays there.
+        // Remove only what was copied: a concurrent write to the old name survives.
         let removed = found.cells.into_iter().map(|(id, cell)| (id, Observed::of(&cell))).collect();
         let removal = Call::ForgetAs("rename_from".to_owned(), from_key.clone().into(), removed);
         call_at(&to, &put, &asker, node).then(move |reply, node| match reply {
@@ -262,10 +255,10 @@ fn object(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) ->
 fn memory(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
     let is_usage = arguments.is(1, "USAGE");
     match arguments.len() {
-        2 if arguments.is(1, "DOCTOR") => {
-            Reply::Verbatim("What this process takes is its caches and what waits for the disk: see INFO.".to_owned())
-                .into()
-        }
+        2 if arguments.is(1, "DOCTOR") => Reply::Verbatim(
+            "This process uses memory for caches and for writes queued for the disk: see INFO.".to_owned(),
+        )
+        .into(),
         2 if arguments.is(1, "PURGE") => Reply::ok().into(),
         2 if arguments.is(1, "STATS") => {
             let (used, peak) = memory_of_process();
@@ -276,7 +269,7 @@ fn memory(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) ->
             let key = arguments.get(2).len();
             read(session, node, arguments.get(2), Read::All, move |found| match found.kind {
                 None | Some(CellKind::Deadline | CellKind::Note) => Reply::Null,
-                // Each cell carries its key; beside name and values about twenty bytes.
+                // Each cell stores its key, name and values, plus about twenty bytes.
                 Some(_) => {
                     Reply::count(found.cells.iter().map(|(id, cell)| key + id.name.len() + 20 + bytes_of(cell)).sum())
                 }

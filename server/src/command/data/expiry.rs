@@ -20,13 +20,13 @@ use crate::resp::Reply;
 const GROUP: &str = "generic";
 
 pub(crate) static COMMANDS: &[Command] = &[
-    on_coordinator("EXPIRE", -3, WRITE_FAST, ONE_KEY, GROUP, "Lets a key end after seconds.", expire)
+    on_coordinator("EXPIRE", -3, WRITE_FAST, ONE_KEY, GROUP, "Sets a key's TTL in seconds.", expire)
         .with(Flags::SETS_TTL)
         .notifies(Events::Custom(events::expire)),
-    on_coordinator("PEXPIRE", -3, WRITE_FAST, ONE_KEY, GROUP, "Lets a key end after milliseconds.", pexpire)
+    on_coordinator("PEXPIRE", -3, WRITE_FAST, ONE_KEY, GROUP, "Sets a key's TTL in milliseconds.", pexpire)
         .with(Flags::SETS_TTL)
         .notifies(Events::Custom(events::expire)),
-    on_coordinator("EXPIREAT", -3, WRITE_FAST, ONE_KEY, GROUP, "Lets a key end at a second since 1970.", expireat)
+    on_coordinator("EXPIREAT", -3, WRITE_FAST, ONE_KEY, GROUP, "Expires a key at a Unix time in seconds.", expireat)
         .with(Flags::SETS_TTL)
         .notifies(Events::Custom(events::expire)),
     on_coordinator(
@@ -35,35 +35,43 @@ pub(crate) static COMMANDS: &[Command] = &[
         WRITE_FAST,
         ONE_KEY,
         GROUP,
-        "Lets a key end at a millisecond since 1970.",
+        "Expires a key at a Unix time in milliseconds.",
         pexpireat,
     )
     .with(Flags::SETS_TTL)
     .notifies(Events::Custom(events::expire)),
-    on_coordinator("PERSIST", 2, REMOVE_FAST, ONE_KEY, GROUP, "Lets a key stay.", persist)
+    on_coordinator("PERSIST", 2, REMOVE_FAST, ONE_KEY, GROUP, "Removes a key's TTL.", persist)
         .with(Flags::IDEMPOTENT)
         .notifies(Events::IfPositive("persist")),
-    on_connection("TTL", 2, READ_FAST, ONE_KEY, GROUP, "How many seconds are left.", ttl),
-    on_connection("PTTL", 2, READ_FAST, ONE_KEY, GROUP, "How many milliseconds are left.", pttl),
-    on_connection("EXPIRETIME", 2, READ_FAST, ONE_KEY, GROUP, "At which second since 1970 it ends.", expiretime),
-    on_connection("PEXPIRETIME", 2, READ_FAST, ONE_KEY, GROUP, "At which millisecond since 1970 it ends.", pexpiretime),
+    on_connection("TTL", 2, READ_FAST, ONE_KEY, GROUP, "Returns a key's TTL in seconds.", ttl),
+    on_connection("PTTL", 2, READ_FAST, ONE_KEY, GROUP, "Returns a key's TTL in milliseconds.", pttl),
+    on_connection("EXPIRETIME", 2, READ_FAST, ONE_KEY, GROUP, "Returns the expiry time in Unix seconds.", expiretime),
+    on_connection(
+        "PEXPIRETIME",
+        2,
+        READ_FAST,
+        ONE_KEY,
+        GROUP,
+        "Returns the expiry time in Unix milliseconds.",
+        pexpiretime,
+    ),
 ];
 
-/// How a client says when a key ends.
+/// The unit and origin of an expiry time that a client gives.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Deadline {
     /// In seconds from now.
     Seconds,
     /// In milliseconds from now.
     Millis,
-    /// At a second since 1970.
+    /// Unix time in seconds.
     AtSecond,
-    /// At a millisecond since 1970.
+    /// Unix time in milliseconds.
     AtMilli,
 }
 
 impl Deadline {
-    /// By the option of SET and GETEX.
+    /// Parses the option keyword of `SET` or `GETEX`.
     pub(crate) fn of_word(word: &str) -> Option<Self> {
         Some(match word {
             "EX" => Deadline::Seconds,
@@ -74,7 +82,7 @@ impl Deadline {
         })
     }
 
-    /// The millisecond since 1970 that an argument means; it must lie after 1970 and be one.
+    /// Parses an argument into Unix milliseconds. It must be positive and must not overflow.
     pub(crate) fn parse(
         self,
         arguments: &Arguments<'_>,
@@ -99,18 +107,19 @@ impl Deadline {
     }
 }
 
-/// When a key ends.
+/// Returns a key's expiry time, in Unix milliseconds.
 pub(crate) fn deadline_of(keys: &Keys<'_, '_>, key: &[u8]) -> Result<Option<u64>, Refused> {
     let found = keys.read(key, &Read::Summary)?;
     Ok(found.kind.and(found.deadline_ms))
 }
 
-/// Decides when a key ends.
+/// Sets a key's expiry time.
 pub(crate) fn put_deadline(keys: &mut Keys<'_, '_>, key: &[u8], deadline_ms: u64) -> Result<(), Refused> {
     Ok(crate::keyspace::dump::set_deadline(keys, key, deadline_ms)?)
 }
 
-/// Lets a key stay, if it would have ended: said so, that a deadline set at once elsewhere does not win.
+/// Removes a key's TTL, and returns whether it had one. It writes "never" explicitly, so that a concurrent TTL does not
+/// win.
 pub(crate) fn remove_deadline(keys: &mut Keys<'_, '_>, key: &[u8]) -> Result<bool, Refused> {
     if deadline_of(keys, key)?.is_none() {
         return Ok(false);
@@ -161,7 +170,7 @@ fn end(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, unit: Deadline, comma
     }
     let at_ms = u64::try_from(at_ms).unwrap_or(0);
     let now_ends_ms = deadline_of(keys, key)?;
-    // No deadline is later than any.
+    // A key without a TTL counts as expiring last.
     let is_later = now_ends_ms.is_some_and(|ends_ms| at_ms > ends_ms);
     let is_earlier = now_ends_ms.is_none_or(|ends_ms| at_ms < ends_ms);
     let refuses = absent_only && now_ends_ms.is_some()

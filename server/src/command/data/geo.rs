@@ -1,5 +1,5 @@
-//! Places: a sorted set whose scores are Redis' 52 bits of latitude and longitude, so that every command on sorted sets
-//! works on them.
+//! Geospatial commands. Locations are members of a sorted set with Redis' 52-bit geohash scores, so all sorted-set
+//! commands work on them.
 
 use std::sync::Arc;
 
@@ -27,20 +27,20 @@ use crate::resp::Reply;
 const GROUP: &str = "geo";
 
 pub(crate) static COMMANDS: &[Command] = &[
-    on_connection("GEOADD", -5, WRITE, ONE_KEY, GROUP, "Puts members at places.", add)
+    on_connection("GEOADD", -5, WRITE, ONE_KEY, GROUP, "Adds members with their coordinates.", add)
         .and_on_coordinator(add_on_coordinator)
         .notifies(Events::Custom(events::zadd)),
-    on_connection("GEOPOS", -2, READ, ONE_KEY, GROUP, "Where members are.", positions),
-    on_connection("GEODIST", -4, READ, ONE_KEY, GROUP, "How far one member is from another.", distance),
-    on_connection("GEOHASH", -2, READ, ONE_KEY, GROUP, "Where members are, as geohashes.", hashes),
-    on_connection("GEOSEARCH", -7, READ, ONE_KEY, GROUP, "Members within a circle or box.", search),
+    on_connection("GEOPOS", -2, READ, ONE_KEY, GROUP, "Returns the coordinates of members.", positions),
+    on_connection("GEODIST", -4, READ, ONE_KEY, GROUP, "Returns the distance between two members.", distance),
+    on_connection("GEOHASH", -2, READ, ONE_KEY, GROUP, "Returns the geohashes of members.", hashes),
+    on_connection("GEOSEARCH", -7, READ, ONE_KEY, GROUP, "Returns the members within a circle or box.", search),
     on_connection(
         "GEOSEARCHSTORE",
         -8,
         WRITE_IN_TURN,
         TWO_KEYS,
         GROUP,
-        "Keeps members within a circle or box; reads, then writes.",
+        "Stores the members within a circle or box; not atomic.",
         search_and_store,
     )
     .access(KeyAccess::FirstAndRest(Access::WRITE, Access::READ)),
@@ -50,20 +50,20 @@ pub(crate) static COMMANDS: &[Command] = &[
         WRITE_IN_TURN,
         ONE_KEY,
         GROUP,
-        "Members within a circle; perhaps keeps them.",
+        "Returns or stores the members within a circle.",
         radius,
     )
     .with(Flags::MOVABLE_KEYS)
     .access(KeyAccess::All(Access::READ))
     .stores(access::stored_by_radius::<6>),
-    on_connection("GEORADIUS_RO", -6, READ, ONE_KEY, GROUP, "Members within a circle.", radius_only_read),
+    on_connection("GEORADIUS_RO", -6, READ, ONE_KEY, GROUP, "Returns the members within a circle.", radius_only_read),
     on_connection(
         "GEORADIUSBYMEMBER",
         -5,
         WRITE_IN_TURN,
         ONE_KEY,
         GROUP,
-        "Members within a circle around one; perhaps keeps them.",
+        "Returns or stores the members within a circle around a member.",
         radius_of_member,
     )
     .with(Flags::MOVABLE_KEYS)
@@ -75,7 +75,7 @@ pub(crate) static COMMANDS: &[Command] = &[
         READ,
         ONE_KEY,
         GROUP,
-        "Members within a circle around one.",
+        "Returns the members within a circle around a member.",
         radius_of_member_only_read,
     ),
 ];
@@ -86,7 +86,7 @@ fn place(arguments: &Arguments<'_>, at: usize) -> Result<Place, Refused> {
     Ok(Place::new(longitude, latitude).ok_or_else(invalid)?)
 }
 
-/// How many metres a unit has.
+/// Parses a unit into its length in metres.
 fn unit(arguments: &Arguments<'_>, at: usize) -> Result<f64, Refused> {
     Ok(match arguments.word(at).as_str() {
         "M" => 1.0,
@@ -97,7 +97,7 @@ fn unit(arguments: &Arguments<'_>, at: usize) -> Result<f64, Refused> {
     })
 }
 
-/// The same as a ZADD.
+/// Rewrites a `GEOADD` as a `ZADD`.
 fn as_zadd(arguments: &Arguments<'_>) -> Result<Vec<ByteString>, Refused> {
     let mut first = 2;
     while first < arguments.len() && ["NX", "XX", "CH"].iter().any(|word| arguments.is(first, word)) {
@@ -127,7 +127,7 @@ fn add_on_coordinator(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: 
     zadd_on_coordinator(&Arguments::kept(&as_zadd(arguments)?), keys, node)
 }
 
-/// Reads where members are, and tells something of each.
+/// Reads the locations of members, and builds the reply with `tell`.
 fn of_members(
     arguments: &Arguments<'_>,
     session: &Session,
@@ -195,7 +195,7 @@ fn length(length: f64) -> Reply {
     Reply::bulk(format!("{length:.4}"))
 }
 
-/// Which of the commands it is, as far as they take different words.
+/// The variant of a search command, which determines the options that it accepts.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Form {
     Search,
@@ -210,7 +210,7 @@ impl Form {
     }
 }
 
-/// Around what is searched.
+/// The centre of a search.
 enum Middle {
     Place(Place),
     Member(Vec<u8>),
@@ -223,7 +223,7 @@ enum Order {
     Farthest,
 }
 
-/// Where what was found is kept, and under which scores.
+/// The destination key of a search, and the scores to store.
 struct Target {
     key: Vec<u8>,
     event: &'static str,
@@ -233,7 +233,7 @@ struct Target {
 struct Search {
     middle: Middle,
     area: Area,
-    /// The metres of the unit that distances are told in.
+    /// The length in metres of the unit for distances in the reply.
     metres: f64,
     with_coordinates: bool,
     with_distance: bool,
@@ -243,7 +243,7 @@ struct Search {
     target: Option<Target>,
 }
 
-/// What was said of a search so far.
+/// The centre and area of a search, if positional arguments gave them.
 #[derive(Default)]
 struct Said {
     middle: Option<Middle>,

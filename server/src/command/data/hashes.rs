@@ -1,4 +1,4 @@
-//! Hashes: a cell per field, with siblings of its own.
+//! Hash commands. Each field is a cell with its own siblings.
 
 use std::borrow::Cow;
 use std::collections::HashMap;
@@ -28,28 +28,29 @@ use crate::resp::{Reply, parse_integer};
 const GROUP: &str = "hash";
 
 pub(crate) static COMMANDS: &[Command] = &[
-    on_connection("HSET", -4, WRITE_FAST, ONE_KEY, GROUP, "Writes fields.", hset)
+    on_connection("HSET", -4, WRITE_FAST, ONE_KEY, GROUP, "Sets fields, and returns how many are new.", hset)
         .with(Flags::IDEMPOTENT)
         .with(Flags::BLIND_WRITE)
         .notifies(Events::Always("hset")),
-    on_connection("HMSET", -4, WRITE_FAST, ONE_KEY, GROUP, "Writes fields.", hmset)
+    on_connection("HMSET", -4, WRITE_FAST, ONE_KEY, GROUP, "Sets fields.", hmset)
         .with(Flags::IDEMPOTENT)
         .with(Flags::BLIND_WRITE)
         .notifies(Events::Always("hset")),
-    on_coordinator("HSETNX", 4, WRITE_FAST, ONE_KEY, GROUP, "Writes a field the coordinator sees no value of.", hsetnx)
+    on_coordinator("HSETNX", 4, WRITE_FAST, ONE_KEY, GROUP, "Sets a field that the coordinator lacks.", hsetnx)
         .notifies(Events::IfPositive("hset")),
-    on_connection("HGET", 3, READ_FAST, ONE_KEY, GROUP, "The value of a field.", hget),
-    on_connection("HMGET", -3, READ_FAST, ONE_KEY, GROUP, "The values of fields.", hmget),
-    on_connection("HDEL", -3, REMOVE_FAST, ONE_KEY, GROUP, "Removes what is seen of fields.", hdel)
+    on_connection("HGET", 3, READ_FAST, ONE_KEY, GROUP, "Returns the value of a field.", hget),
+    on_connection("HMGET", -3, READ_FAST, ONE_KEY, GROUP, "Returns the values of several fields.", hmget),
+    on_connection("HDEL", -3, REMOVE_FAST, ONE_KEY, GROUP, "Removes fields; a concurrent write survives.", hdel)
         .with(Flags::IDEMPOTENT)
         .notifies(Events::IfPositive("hdel")),
-    on_connection("HGETALL", 2, READ, ONE_KEY, GROUP, "All fields and values.", hgetall),
-    on_connection("HKEYS", 2, READ, ONE_KEY, GROUP, "All fields.", hkeys),
-    on_connection("HVALS", 2, READ, ONE_KEY, GROUP, "All values.", hvals),
-    on_connection("HLEN", 2, READ_FAST, ONE_KEY, GROUP, "How many fields.", hlen).access(KeyAccess::All(Access::NONE)),
-    on_connection("HEXISTS", 3, READ_FAST, ONE_KEY, GROUP, "Is there a field?", hexists)
+    on_connection("HGETALL", 2, READ, ONE_KEY, GROUP, "Returns all fields and values.", hgetall),
+    on_connection("HKEYS", 2, READ, ONE_KEY, GROUP, "Returns all field names.", hkeys),
+    on_connection("HVALS", 2, READ, ONE_KEY, GROUP, "Returns all values.", hvals),
+    on_connection("HLEN", 2, READ_FAST, ONE_KEY, GROUP, "Returns the number of fields.", hlen)
         .access(KeyAccess::All(Access::NONE)),
-    on_connection("HSTRLEN", 3, READ_FAST, ONE_KEY, GROUP, "How long the value of a field is.", hstrlen)
+    on_connection("HEXISTS", 3, READ_FAST, ONE_KEY, GROUP, "Returns whether a field exists.", hexists)
+        .access(KeyAccess::All(Access::NONE)),
+    on_connection("HSTRLEN", 3, READ_FAST, ONE_KEY, GROUP, "Returns the length of a field's value.", hstrlen)
         .access(KeyAccess::All(Access::NONE)),
     on_connection("HINCRBY", 4, WRITE_FAST, ONE_KEY, GROUP, "Adds to a field; concurrent increments add up.", hincrby)
         .with(Flags::BLIND_WRITE)
@@ -61,14 +62,14 @@ pub(crate) static COMMANDS: &[Command] = &[
         WRITE_FAST,
         ONE_KEY,
         GROUP,
-        "Adds to a field; concurrent increments add up.",
+        "Adds a float to a field; concurrent increments add up.",
         hincrbyfloat,
     )
     .with(Flags::BLIND_WRITE)
     .access(KeyAccess::All(Access::BOTH))
     .notifies(Events::Always("hincrbyfloat")),
-    read_on_coordinator("HRANDFIELD", -2, READ, ONE_KEY, GROUP, "Fields by chance.", hrandfield),
-    on_connection("HSCAN", -3, READ, ONE_KEY, GROUP, "Fields and values, page by page.", hscan),
+    read_on_coordinator("HRANDFIELD", -2, READ, ONE_KEY, GROUP, "Returns random fields.", hrandfield),
+    on_connection("HSCAN", -3, READ, ONE_KEY, GROUP, "Returns a page of fields and values.", hscan),
 ];
 
 fn hset(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
@@ -103,7 +104,7 @@ fn put(
     write(session, node, arguments.get(1), Write::Put(CellKind::Field, fields), reply)
 }
 
-/// The value the coordinator sees of a field.
+/// Returns a field's value on the coordinator.
 fn field_of(keys: &Keys<'_, '_>, key: &[u8], field: &[u8]) -> Result<Option<Vec<u8>>, crate::request::error::Refused> {
     let cell = CellId::field(field);
     let found = of_kind(keys, key, CellKind::Field, &Read::Cells(vec![cell.clone()]))?;

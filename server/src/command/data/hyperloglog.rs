@@ -1,4 +1,4 @@
-//! HyperLogLog: about how many different things; one cell, whose siblings are joined by the greatest of each register.
+//! HyperLogLog commands. A sketch is one cell, whose siblings merge by taking the maximum of each register.
 
 mod sketch;
 
@@ -37,7 +37,7 @@ pub(crate) static COMMANDS: &[Command] = &[
         WRITE_FAST,
         ONE_KEY,
         GROUP,
-        "Adds things; what is added at once is all counted.",
+        "Adds elements to a HyperLogLog; concurrent additions all count.",
         pfadd,
     )
     .with(Flags::IDEMPOTENT)
@@ -49,7 +49,7 @@ pub(crate) static COMMANDS: &[Command] = &[
         READ,
         ALL_KEYS,
         GROUP,
-        "About how many different things there are in all keys.",
+        "Estimates the number of distinct elements in the union of the keys.",
         pfcount,
     ),
     on_connection(
@@ -58,7 +58,7 @@ pub(crate) static COMMANDS: &[Command] = &[
         WRITE_IN_TURN,
         ALL_KEYS,
         GROUP,
-        "Joins keys into the first; reads, then writes.",
+        "Merges HyperLogLogs into the first key; not atomic.",
         pfmerge,
     )
     .access(KeyAccess::FirstAndRest(Access::BOTH, Access::READ)),
@@ -68,7 +68,7 @@ pub(crate) static COMMANDS: &[Command] = &[
         &["write", "denyoom", "hidden"],
         ONE_KEY,
         GROUP,
-        "Joins registers into a key.",
+        "Merges registers into a key, for PFMERGE.",
         join,
     )
     .with(Flags::NOTIFIES_MISS)
@@ -93,7 +93,7 @@ fn unite(all: &mut Sketch, one: &Sketch) -> Result<(), Refused> {
     Ok(())
 }
 
-/// All siblings as one, and whether there are several.
+/// Returns the union of all siblings, and whether there were several.
 fn joined(found: &Found) -> Result<Option<(Sketch, bool)>, Refused> {
     let Some(cell) = found.cell(&CellId::value()) else { return Ok(None) };
     let siblings = reading::siblings(&cell.live);
@@ -122,7 +122,7 @@ fn pfadd(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, _: &Arc<Node>) -> D
     Ok(Reply::Integer(changes.into()))
 }
 
-/// Reads all keys, and goes on with what they are together.
+/// Reads all keys, and continues with their union.
 fn together(
     arguments: &Arguments<'_>,
     session: &Session,
@@ -132,7 +132,7 @@ fn together(
     if let Some(refused) = arguments.skip(1).find_map(|key| check_name(node, key).err()) {
         return refused.into();
     }
-    // A stand-in has only what was added during the cut.
+    // A stand-in has only what was added during the netsplit.
     if let Some(partition) = arguments.skip(1).map(|key| node.slots.partition_of(key)).find(|it| !node.sees_owner(*it))
     {
         return refusal(&no_owner(partition, node), node).into();
@@ -173,7 +173,7 @@ fn pfmerge(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -
     })
 }
 
-/// What PFMERGE does at its destination: joined with what is there, that nothing added meanwhile is lost.
+/// Merges `PFMERGE`'s result into the destination, so that elements added meanwhile are kept.
 fn join(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, _: &Arc<Node>) -> Done {
     let (mut hll, _) = value_of(keys, arguments.get(1))?.unwrap_or_default();
     unite(&mut hll, &parse(arguments.get(2))?)?;

@@ -8,7 +8,7 @@ use crate::resp::Reply;
 /// Keys with their types, and where the next page begins.
 type Page = (Vec<(ByteString, CellKind)>, Option<KeyHash>);
 
-/// The operation that asks a partition for a page of `DOT.KEYS`.
+/// Returns the operation that asks a partition for a page of `DOT.KEYS`.
 pub(crate) fn ask_for_page(from: KeyHash, count: u32) -> Operation {
     Operation::Read(Read::Call(Call::AllKeys(from, count).encode()))
 }
@@ -19,7 +19,7 @@ pub(crate) fn page_of_all_keys(from: KeyHash, count: u32, keys: &Keys<'_, '_>) -
     Ok(Reply::bulk(postcard::to_allocvec(&keys.page_with_notes(from, count)?).unwrap_or_default()))
 }
 
-/// The page in the coordinator's answer.
+/// Decodes the page in the coordinator's answer.
 pub(crate) fn page_in(found: &Found) -> Result<Page, Reply> {
     let page = match call::said(&found.said.0) {
         Reply::Bulk(page) => postcard::from_bytes(&page).ok(),

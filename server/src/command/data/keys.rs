@@ -1,4 +1,4 @@
-//! Keys of any type: there, gone, listed.
+//! Commands that check, remove and list keys of any type.
 
 use std::sync::Arc;
 
@@ -23,40 +23,37 @@ use crate::request::session::Session;
 use crate::request::step::Step;
 use crate::resp::{Reply, parse_integer};
 
-/// How many partitions FLUSHALL empties at once, at most; and about how many keys, while other commands wait.
+/// The most partitions, and roughly the most keys, that `FLUSHALL` clears in one round while other commands wait.
 const CLEARED_PARTITIONS: u64 = 32;
 const CLEARED_KEYS: u64 = 2_000;
-/// How many pages `KEYS` reads at once, and how many keys each has at most. A page takes up to a sixteenth of the budget.
+/// The number of pages that `KEYS` reads at once, and the most keys per page. A page takes up to a sixteenth of the
+/// budget.
 const LISTED_PAGES: usize = 8;
 const LISTED_KEYS: u32 = 100_000;
-/// How many bits the hash of a key has.
+/// The width of a key's hash.
 const HASH_BITS: u32 = 48;
-/// How many bits of a cursor stand for the place within a partition.
+/// The number of cursor bits for the position within a partition.
 const PLACE_BITS: u32 = HASH_BITS - KeyHash::PAGE_BITS;
 
 const GROUP: &str = "generic";
-/// What looks at all keys.
+/// The flags of a command that reads all keys.
 const READ_ALL: &[&str] = &["readonly", IN_TURN, ALL];
 
 pub(crate) static COMMANDS: &[Command] = &[
-    on_connection("DEL", -2, REMOVE, ALL_KEYS, GROUP, "Removes what is seen of keys.", del).with(Flags::IDEMPOTENT),
-    on_connection("UNLINK", -2, REMOVE_FAST, ALL_KEYS, GROUP, "Removes what is seen of keys.", del)
+    on_connection("DEL", -2, REMOVE, ALL_KEYS, GROUP, "Removes keys; a concurrent write survives.", del)
         .with(Flags::IDEMPOTENT),
-    on_connection("EXISTS", -2, READ_FAST, ALL_KEYS, GROUP, "How many of the keys there are.", exists)
+    on_connection("UNLINK", -2, REMOVE_FAST, ALL_KEYS, GROUP, "Removes keys, like DEL.", del).with(Flags::IDEMPOTENT),
+    on_connection("EXISTS", -2, READ_FAST, ALL_KEYS, GROUP, "Returns how many of the keys exist.", exists)
         .access(KeyAccess::All(Access::NONE)),
-    on_connection("TOUCH", -2, READ_FAST, ALL_KEYS, GROUP, "How many of the keys there are.", exists)
+    on_connection("TOUCH", -2, READ_FAST, ALL_KEYS, GROUP, "Returns how many of the keys exist.", exists)
         .access(KeyAccess::All(Access::NONE)),
-    on_connection("TYPE", 2, READ_FAST, ONE_KEY, GROUP, "The type of a key.", kind)
+    on_connection("TYPE", 2, READ_FAST, ONE_KEY, GROUP, "Returns the type of a key.", kind)
         .access(KeyAccess::All(Access::NONE)),
-    on_connection("SCAN", -2, READ_ALL, NO_KEYS, GROUP, "Keys, page by page; from any node.", scan),
-    on_connection("KEYS", 2, READ_ALL, NO_KEYS, GROUP, "All keys that match.", keys_like).categories(&[
-        "keyspace",
-        "read",
-        "dangerous",
-        "slow",
-    ]),
-    on_connection("RANDOMKEY", 1, READ_ALL, NO_KEYS, GROUP, "Some key.", randomkey),
-    on_connection("DBSIZE", 1, READ_ALL, NO_KEYS, "server", "How many keys; each counted once.", dbsize)
+    on_connection("SCAN", -2, READ_ALL, NO_KEYS, GROUP, "Returns a page of keys; any node takes the cursor.", scan),
+    on_connection("KEYS", 2, READ_ALL, NO_KEYS, GROUP, "Returns all keys that match a pattern.", keys_like)
+        .categories(&["keyspace", "read", "dangerous", "slow"]),
+    on_connection("RANDOMKEY", 1, READ_ALL, NO_KEYS, GROUP, "Returns a random key.", randomkey),
+    on_connection("DBSIZE", 1, READ_ALL, NO_KEYS, "server", "Returns the number of keys in the cluster.", dbsize)
         .categories(&["keyspace", "read", "fast"]),
     on_connection(
         "FLUSHALL",
@@ -64,11 +61,11 @@ pub(crate) static COMMANDS: &[Command] = &[
         REMOVE_IN_TURN,
         NO_KEYS,
         "server",
-        "Removes everything that is seen, on all nodes.",
+        "Removes all keys of the cluster; concurrent writes survive.",
         flushall,
     )
     .categories(&["keyspace", "write", "dangerous", "slow"]),
-    on_connection("FLUSHDB", -1, REMOVE_IN_TURN, NO_KEYS, "server", "The same: there is one database.", flushall)
+    on_connection("FLUSHDB", -1, REMOVE_IN_TURN, NO_KEYS, "server", "Removes all keys, like FLUSHALL.", flushall)
         .categories(&["keyspace", "write", "dangerous", "slow"]),
 ];
 
@@ -183,8 +180,8 @@ fn randomkey(_: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step
     )
 }
 
-/// A partition by its share of the keys, and there a key of some page. All it has may have ended, and count still: then
-/// one of another.
+/// Picks a partition weighted by its key count, then a key from a random page. Tries another partition if all the
+/// counted keys have expired.
 fn some_key(mut counts: Vec<(PartitionId, u64)>, template: Request) -> Step {
     let all: u64 = counts.iter().map(|(_, count)| count).sum();
     let mut at = if all == 0 { return Reply::Null.into() } else { fastrand::u64(..all) };
@@ -201,7 +198,7 @@ fn some_key(mut counts: Vec<(PartitionId, u64)>, template: Request) -> Step {
         let operation = Operation::Scan { from: KeyHash(from), count_keys: 16, conflicts_only: false };
         Request { partition, operation, ..template.clone() }
     };
-    // From somewhere on, and from the beginning, should nothing follow there.
+    // Read from a random position, and from the start in case nothing follows it.
     let pages = vec![page(fastrand::u64(..1 << HASH_BITS)), page(0)];
     Step::Ask(
         pages,
@@ -226,7 +223,7 @@ fn flushall(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) 
     clear(everywhere(session, node, &Operation::Write(Write::Clear)), 1)
 }
 
-/// Some partitions after the others: each takes its time to be emptied, and the last ones would not be waited for so long.
+/// Clears a few partitions per round. If all were sent at once, the last requests would time out.
 fn clear(mut partitions: Vec<Request>, at_once: u64) -> Step {
     let some = partitions.split_off(partitions.len().saturating_sub(at_once as usize));
     Step::Ask(
@@ -243,7 +240,7 @@ fn clear(mut partitions: Vec<Request>, at_once: u64) -> Step {
     )
 }
 
-/// Which keys a walk lists.
+/// The keys that a walk lists.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Listed {
     /// Those that `EXISTS` counts.
@@ -254,10 +251,10 @@ pub(crate) enum Listed {
     All,
 }
 
-/// A walk over the partitions: the cursor is the partition and the place in it, as one decimal number.
+/// A scan over the partitions. The cursor is one decimal number that holds a partition and a position in it.
 pub(crate) struct Walk {
     pub(crate) from: u64,
-    /// How many partitions have keys.
+    /// The number of partitions that can hold keys.
     partitions: u16,
     pattern: Option<Vec<u8>>,
     kind: Option<String>,
@@ -300,7 +297,7 @@ impl Walk {
         Ok(walk)
     }
 
-    /// Looks at so many partitions at once; at twice as many the next time, while they are nearly empty.
+    /// Scans this many partitions at once, and doubles that each round until the page is full.
     pub(crate) fn step(mut self, partitions: usize, template: Request) -> Step {
         let Some(first) = self.partition() else { return self.reply(0).into() };
         let all = PartitionId::all().take(self.partitions.into());
@@ -349,7 +346,7 @@ impl Walk {
         )
     }
 
-    /// The one to look at next, unless all have been.
+    /// Returns the next partition to scan, if any is left.
     fn partition(&self) -> Option<PartitionId> {
         partition_at(self.from).filter(|partition| partition.number() < self.partitions)
     }

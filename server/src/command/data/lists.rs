@@ -1,4 +1,4 @@
-//! Lists: a cell per element, named by its position. What is pushed at once on two sides is all kept, none of it twice.
+//! List commands. Each element is a cell named by its position, so concurrent pushes are each kept exactly once.
 
 use std::ops::ControlFlow;
 use std::sync::Arc;
@@ -30,15 +30,15 @@ const GROUP: &str = "list";
 const BLOCKING: &[&str] = &["write", "noscript", "blocking", IN_TURN];
 
 pub(crate) static COMMANDS: &[Command] = &[
-    on_coordinator("LPUSH", -3, WRITE_FAST, ONE_KEY, GROUP, "Puts elements before the first.", lpush)
+    on_coordinator("LPUSH", -3, WRITE_FAST, ONE_KEY, GROUP, "Inserts elements at the head of a list.", lpush)
         .with(Flags::BLIND_WRITE)
         .notifies(Events::IfPositive("lpush")),
-    on_coordinator("RPUSH", -3, WRITE_FAST, ONE_KEY, GROUP, "Puts elements behind the last.", rpush)
+    on_coordinator("RPUSH", -3, WRITE_FAST, ONE_KEY, GROUP, "Inserts elements at the tail of a list.", rpush)
         .with(Flags::BLIND_WRITE)
         .notifies(Events::IfPositive("rpush")),
-    on_coordinator("LPUSHX", -3, WRITE_FAST, ONE_KEY, GROUP, "The same, if there is a list.", lpushx)
+    on_coordinator("LPUSHX", -3, WRITE_FAST, ONE_KEY, GROUP, "Inserts at the head of an existing list.", lpushx)
         .notifies(Events::IfPositive("lpush")),
-    on_coordinator("RPUSHX", -3, WRITE_FAST, ONE_KEY, GROUP, "The same, if there is a list.", rpushx)
+    on_coordinator("RPUSHX", -3, WRITE_FAST, ONE_KEY, GROUP, "Inserts at the tail of an existing list.", rpushx)
         .notifies(Events::IfPositive("rpush")),
     on_coordinator(
         "LPOP",
@@ -46,7 +46,7 @@ pub(crate) static COMMANDS: &[Command] = &[
         REMOVE_FAST,
         ONE_KEY,
         GROUP,
-        "Takes the first; on two sides of a partition perhaps twice.",
+        "Pops from the head; both sides of a netsplit may pop the same element.",
         lpop,
     )
     .access(KeyAccess::All(Access::BOTH))
@@ -57,47 +57,39 @@ pub(crate) static COMMANDS: &[Command] = &[
         REMOVE_FAST,
         ONE_KEY,
         GROUP,
-        "Takes the last; on two sides of a partition perhaps twice.",
+        "Pops from the tail; both sides of a netsplit may pop the same element.",
         rpop,
     )
     .access(KeyAccess::All(Access::BOTH))
     .notifies(Events::IfWritten("rpop")),
-    on_connection("LLEN", 2, READ_FAST, ONE_KEY, GROUP, "How many elements.", llen)
+    on_connection("LLEN", 2, READ_FAST, ONE_KEY, GROUP, "Returns the number of elements.", llen)
         .access(KeyAccess::All(Access::NONE)),
-    on_connection("LRANGE", 4, READ, ONE_KEY, GROUP, "Elements from one place to another.", lrange),
-    on_connection("LINDEX", 3, READ, ONE_KEY, GROUP, "The element at a place.", lindex),
-    read_on_coordinator("LPOS", -3, READ, ONE_KEY, GROUP, "Where an element stands.", lpos),
-    on_coordinator("LSET", 4, WRITE, ONE_KEY, GROUP, "Replaces the element at a place.", lset)
+    on_connection("LRANGE", 4, READ, ONE_KEY, GROUP, "Returns the elements in a range of indexes.", lrange),
+    on_connection("LINDEX", 3, READ, ONE_KEY, GROUP, "Returns the element at an index.", lindex),
+    read_on_coordinator("LPOS", -3, READ, ONE_KEY, GROUP, "Returns the indexes of matching elements.", lpos),
+    on_coordinator("LSET", 4, WRITE, ONE_KEY, GROUP, "Replaces the element at an index.", lset)
         .notifies(Events::IfWritten("lset")),
-    on_coordinator("LINSERT", 5, WRITE, ONE_KEY, GROUP, "Puts an element before or behind another.", linsert)
+    on_coordinator("LINSERT", 5, WRITE, ONE_KEY, GROUP, "Inserts an element before or after another.", linsert)
         .notifies(Events::IfPositive("linsert")),
-    on_coordinator("LREM", 4, REMOVE, ONE_KEY, GROUP, "Removes elements that equal one.", lrem)
+    on_coordinator("LREM", 4, REMOVE, ONE_KEY, GROUP, "Removes elements equal to a value.", lrem)
         .notifies(Events::IfPositive("lrem")),
-    on_coordinator("LTRIM", 4, REMOVE, ONE_KEY, GROUP, "Removes what is outside of a range.", ltrim)
+    on_coordinator("LTRIM", 4, REMOVE, ONE_KEY, GROUP, "Removes the elements outside a range.", ltrim)
         .notifies(Events::Custom(events::ltrim)),
-    on_coordinator(
-        "LMOVE",
-        5,
-        WRITE,
-        TWO_KEYS,
-        GROUP,
-        "Takes from one list and puts into another, of one slot.",
-        lmove,
-    )
-    .access(KeyAccess::FirstAndRest(Access::BOTH, Access::WRITE))
-    .notifies(Events::Custom(events::lmove)),
+    on_coordinator("LMOVE", 5, WRITE, TWO_KEYS, GROUP, "Moves an element between two lists of one slot.", lmove)
+        .access(KeyAccess::FirstAndRest(Access::BOTH, Access::WRITE))
+        .notifies(Events::Custom(events::lmove)),
     on_coordinator(
         "RPOPLPUSH",
         3,
         WRITE,
         TWO_KEYS,
         GROUP,
-        "Takes the last and puts it before another list of the slot.",
+        "Moves a list's last element to the head of a list in the same slot.",
         rpoplpush,
     )
     .access(KeyAccess::FirstAndRest(Access::BOTH, Access::WRITE))
     .notifies(Events::Custom(events::rpoplpush)),
-    on_connection("LMPOP", -4, REMOVE_IN_TURN, COUNTED, GROUP, "Takes from the first list that has something.", lmpop)
+    on_connection("LMPOP", -4, REMOVE_IN_TURN, COUNTED, GROUP, "Pops from the first non-empty list.", lmpop)
         .and_on_coordinator(lmpop_on_coordinator)
         .access(KeyAccess::All(Access::BOTH))
         .notifies(Events::Custom(events::lmpop)),
@@ -107,7 +99,7 @@ pub(crate) static COMMANDS: &[Command] = &[
         BLOCKING,
         ALL_BUT_LAST,
         GROUP,
-        "LPOP of the first list that has something; waits for one.",
+        "Pops the head of the first non-empty list, waiting if all are empty.",
         blpop,
     )
     .access(KeyAccess::All(Access::BOTH)),
@@ -117,15 +109,15 @@ pub(crate) static COMMANDS: &[Command] = &[
         BLOCKING,
         ALL_BUT_LAST,
         GROUP,
-        "RPOP of the first list that has something; waits for one.",
+        "Pops the tail of the first non-empty list, waiting if all are empty.",
         brpop,
     )
     .access(KeyAccess::All(Access::BOTH)),
-    on_connection("BLMOVE", 6, BLOCKING, TWO_KEYS, GROUP, "LMOVE; waits for an element.", blmove)
+    on_connection("BLMOVE", 6, BLOCKING, TWO_KEYS, GROUP, "Runs LMOVE, waiting for an element.", blmove)
         .access(KeyAccess::FirstAndRest(Access::BOTH, Access::WRITE)),
-    on_connection("BRPOPLPUSH", 4, BLOCKING, TWO_KEYS, GROUP, "RPOPLPUSH; waits for an element.", brpoplpush)
+    on_connection("BRPOPLPUSH", 4, BLOCKING, TWO_KEYS, GROUP, "Runs RPOPLPUSH, waiting for an element.", brpoplpush)
         .access(KeyAccess::FirstAndRest(Access::BOTH, Access::WRITE)),
-    on_connection("BLMPOP", -5, BLOCKING, COUNTED_LATER, GROUP, "LMPOP; waits for an element.", blmpop)
+    on_connection("BLMPOP", -5, BLOCKING, COUNTED_LATER, GROUP, "Runs LMPOP, waiting for an element.", blmpop)
         .access(KeyAccess::All(Access::BOTH)),
 ];
 
@@ -209,7 +201,7 @@ fn push<'e>(
     end: End,
     elements_in: impl Iterator<Item = &'e [u8]>,
 ) -> Result<u64, Refused> {
-    // Also what was seen to have ended: its elements are removed by the first write.
+    // An expired list counts as empty: the first write removes its elements.
     let mut count = len(keys, key)?;
     let mut last = if count == 0 { None } else { keys.outermost(key, CellKind::Item, end.start())? };
     for element in elements_in {
@@ -235,7 +227,7 @@ fn remove_at(keys: &mut Keys<'_, '_>, key: &[u8], positions: Vec<ByteString>) ->
     Ok(())
 }
 
-/// Takes up to so many elements from an end.
+/// Pops up to `count` elements from one end.
 fn pop(keys: &mut Keys<'_, '_>, key: &[u8], end: End, count: u64) -> Result<Vec<Vec<u8>>, Refused> {
     if len(keys, key)? == 0 {
         return Ok(Vec::new());
@@ -397,10 +389,10 @@ fn linsert(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>)
         (None, None) => Position::only(&dot),
     };
     let name = position.into_name();
-    // The position is the name of its cell: so much was inserted at this spot that it has grown too long.
+    // The position is the cell's name, and it grows with repeated insertions at one spot.
     check_name(node, &name).map_err(|_| {
         Reply::error(
-            "ERR too much was inserted at this spot of the list: write the list anew (COPY, or LRANGE and RPUSH)",
+            "ERR too many insertions at this position of the list: rewrite the list (COPY, or LRANGE and RPUSH)",
         )
     })?;
     keys.write(key, &Write::Put(CellKind::Item, vec![(ByteString(name), ByteString::from(element))]))?;
@@ -455,7 +447,7 @@ fn carry(keys: &mut Keys<'_, '_>, from: (&[u8], End), to: (&[u8], End)) -> Done 
     }
     let taken = elements(keys, from.0, from.1, 1)?;
     if let Some((_, element)) = taken.first() {
-        // Put there first: a list that turns is never empty in between, and keeps its deadline.
+        // Push first, so that a rotated list is never empty in between and keeps its TTL.
         push(keys, to.0, to.1, std::iter::once(element.as_slice()))?;
     }
     remove(keys, from.0, &taken)?;

@@ -1,8 +1,8 @@
-//! SSCAN, HSCAN and ZSCAN: the cells of a key, page by page, in the order of their names.
+//! `SSCAN`, `HSCAN` and `ZSCAN`: page through a key's cells in name order.
 //!
-//! The node remembers where a page ended ([`cursors`](crate::keyspace::cursors)); if it has forgotten, the scan begins anew.
-//! Whatever is there all the time is returned at least once, as Redis promises. What is small is returned whole, whatever
-//! COUNT says, as Redis does: many programs look at the first page only.
+//! The node remembers where each page ended ([`cursors`](crate::keyspace::cursors)), and restarts the scan if it has
+//! forgotten. An element that is present throughout is returned at least once, as Redis promises. As in Redis, a small
+//! collection is returned whole whatever `COUNT` says, because many programs read only the first page.
 
 use std::sync::Arc;
 
@@ -18,11 +18,11 @@ use crate::request::session::Session;
 use crate::request::step::Step;
 use crate::resp::{DoubleText, Reply, parse_integer};
 
-/// So many items, none of them longer, Redis keeps packed, and returns at once.
+/// The item count and item size up to which Redis keeps a collection packed, and returns it in one page.
 const SMALL_ITEMS: usize = 128;
 const SMALL_BYTES: usize = 64;
 
-/// What is scanned.
+/// The type of collection to scan.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Collection {
     Set,
@@ -66,7 +66,7 @@ pub(crate) fn scan(arguments: &Arguments<'_>, session: &Session, node: &Arc<Node
     let name = match node.cursors.name(cursor, arguments.get(1)) {
         Ok(name) => name,
         Err(Foreign) => {
-            let why = "ERR invalid cursor: another node has given it; go on there, or begin with 0";
+            let why = "ERR invalid cursor: another node issued it; continue on that node, or restart from 0";
             return Reply::error(why).into();
         }
     };
@@ -96,19 +96,19 @@ pub(crate) fn scan(arguments: &Arguments<'_>, session: &Session, node: &Arc<Node
 /// Names with values.
 type Page = Vec<(Vec<u8>, Reply)>;
 
-/// Nothing: the key is of another type.
+/// Extracts the page, or returns `None` if the key has another type.
 fn page_of(found: &Found, of: Collection) -> Option<Page> {
     let is_of_it = found.kind.is_none_or(|kind| kind == of.kind());
     is_of_it.then(|| found.of(of.kind()).map(|(name, cell)| (name.to_vec(), value(cell, of))).collect())
 }
 
-/// Would Redis keep these packed?
+/// Returns whether the items are short enough for Redis to keep them packed.
 fn is_small(page: &Page) -> bool {
     let bytes = |value: &Reply| if let Reply::Bulk(value) = value { value.len() } else { 0 };
     page.iter().all(|(name, value)| name.len() <= SMALL_BYTES && bytes(value) <= SMALL_BYTES)
 }
 
-/// What is shown of a page.
+/// The options that filter and format a page.
 struct Showing {
     pattern: Option<Vec<u8>>,
     with_values: bool,

@@ -1,4 +1,4 @@
-//! Sets: a cell per member; a concurrent add wins over a removal.
+//! Set commands. Each member is a cell, and an add wins over a concurrent removal.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -31,18 +31,18 @@ use crate::resp::{Reply, parse_integer};
 const GROUP: &str = "set";
 
 pub(crate) static COMMANDS: &[Command] = &[
-    on_connection("SADD", -3, WRITE_FAST, ONE_KEY, GROUP, "Adds members.", sadd)
+    on_connection("SADD", -3, WRITE_FAST, ONE_KEY, GROUP, "Adds members to a set.", sadd)
         .with(Flags::IDEMPOTENT)
         .with(Flags::BLIND_WRITE)
         .notifies(Events::IfPositive("sadd")),
-    on_connection("SREM", -3, REMOVE_FAST, ONE_KEY, GROUP, "Removes what is seen of members.", srem)
+    on_connection("SREM", -3, REMOVE_FAST, ONE_KEY, GROUP, "Removes members; a concurrent add survives.", srem)
         .with(Flags::IDEMPOTENT)
         .notifies(Events::IfPositive("srem")),
-    on_connection("SMEMBERS", 2, READ, ONE_KEY, GROUP, "All members.", smembers),
-    on_connection("SISMEMBER", 3, READ_FAST, ONE_KEY, GROUP, "Is it a member?", sismember)
+    on_connection("SMEMBERS", 2, READ, ONE_KEY, GROUP, "Returns all members.", smembers),
+    on_connection("SISMEMBER", 3, READ_FAST, ONE_KEY, GROUP, "Returns whether a value is a member.", sismember)
         .access(KeyAccess::All(Access::NONE)),
-    on_connection("SMISMEMBER", -3, READ_FAST, ONE_KEY, GROUP, "Which of them are members?", smismember),
-    on_connection("SCARD", 2, READ_FAST, ONE_KEY, GROUP, "How many members.", scard)
+    on_connection("SMISMEMBER", -3, READ_FAST, ONE_KEY, GROUP, "Returns whether each value is a member.", smismember),
+    on_connection("SCARD", 2, READ_FAST, ONE_KEY, GROUP, "Returns the number of members.", scard)
         .access(KeyAccess::All(Access::NONE)),
     on_coordinator(
         "SPOP",
@@ -50,27 +50,27 @@ pub(crate) static COMMANDS: &[Command] = &[
         REMOVE_FAST,
         ONE_KEY,
         GROUP,
-        "Takes members; on two sides of a partition perhaps the same.",
+        "Pops random members; both sides of a netsplit may pop the same one.",
         spop,
     )
     .access(KeyAccess::All(Access::BOTH))
     .notifies(Events::IfWritten("spop")),
-    read_on_coordinator("SRANDMEMBER", -2, READ, ONE_KEY, GROUP, "Members by chance.", srandmember),
-    on_coordinator("SMOVE", 4, WRITE_FAST, TWO_KEYS, GROUP, "Moves a member to another set of the slot.", smove)
+    read_on_coordinator("SRANDMEMBER", -2, READ, ONE_KEY, GROUP, "Returns random members.", srandmember),
+    on_coordinator("SMOVE", 4, WRITE_FAST, TWO_KEYS, GROUP, "Moves a member between two sets of one slot.", smove)
         .access(KeyAccess::FirstAndRest(Access::BOTH, Access::WRITE))
         .notifies(Events::Custom(events::smove)),
-    on_connection("SSCAN", -3, READ, ONE_KEY, GROUP, "Members, page by page.", sscan),
-    on_connection("SINTER", -2, READ, ALL_KEYS, GROUP, "What is in all sets.", sinter),
-    on_connection("SUNION", -2, READ, ALL_KEYS, GROUP, "What is in any set.", sunion),
-    on_connection("SDIFF", -2, READ, ALL_KEYS, GROUP, "What is in the first set and in no other.", sdiff),
-    on_connection("SINTERCARD", -3, READ, COUNTED, GROUP, "How many are in all sets.", sintercard),
+    on_connection("SSCAN", -3, READ, ONE_KEY, GROUP, "Returns a page of members.", sscan),
+    on_connection("SINTER", -2, READ, ALL_KEYS, GROUP, "Returns the intersection of sets.", sinter),
+    on_connection("SUNION", -2, READ, ALL_KEYS, GROUP, "Returns the union of sets.", sunion),
+    on_connection("SDIFF", -2, READ, ALL_KEYS, GROUP, "Returns the members that only the first set has.", sdiff),
+    on_connection("SINTERCARD", -3, READ, COUNTED, GROUP, "Returns the size of an intersection of sets.", sintercard),
     on_connection(
         "SINTERSTORE",
         -3,
         WRITE_IN_TURN,
         ALL_KEYS,
         GROUP,
-        "Keeps what is in all sets; reads, then writes.",
+        "Stores the intersection of sets; not atomic.",
         sinterstore,
     )
     .access(KeyAccess::FirstAndRest(Access::WRITE, Access::READ)),
@@ -80,7 +80,7 @@ pub(crate) static COMMANDS: &[Command] = &[
         WRITE_IN_TURN,
         ALL_KEYS,
         GROUP,
-        "Keeps what is in any set; reads, then writes.",
+        "Stores the union of sets; not atomic.",
         sunionstore,
     )
     .access(KeyAccess::FirstAndRest(Access::WRITE, Access::READ)),
@@ -90,7 +90,7 @@ pub(crate) static COMMANDS: &[Command] = &[
         WRITE_IN_TURN,
         ALL_KEYS,
         GROUP,
-        "Keeps what is only in the first; reads, then writes.",
+        "Stores the members that only the first set has; not atomic.",
         sdiffstore,
     )
     .access(KeyAccess::FirstAndRest(Access::WRITE, Access::READ)),
@@ -163,7 +163,7 @@ fn spop(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, _: &Arc<Node>) -> Do
         None => Draws::One,
         Some(count) => Draws::Distinct(count),
     };
-    // The same wherever it is carried out.
+    // Seed from the batch, so that the choice is deterministic.
     let mut chance = fastrand::Rng::with_seed(keys.next_dot().counter ^ keys.now_ms().rotate_left(32));
     let found = by_chance(keys, key, CellKind::Member, draws, &mut chance)?;
     let mut found: Vec<Vec<u8>> = found.into_iter().map(|(member, _)| member).collect();
@@ -187,21 +187,21 @@ fn srandmember(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, _: &Arc<Node>
     Ok(if draws == Draws::One { chosen.next().into() } else { Reply::array(chosen) })
 }
 
-/// How often a client may draw by chance where each may come again.
+/// The maximum number of random draws with repetition.
 const DRAWS_MOST: u64 = 1 << 20;
 
-/// What a client wants by chance.
+/// The random sample that a client asks for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Draws {
-    /// One.
+    /// One element.
     One,
-    /// So many, each once.
+    /// Up to this many distinct elements.
     Distinct(u64),
-    /// So many times one.
+    /// This many elements, with repetition.
     Repeated(u64),
 }
 
-/// How many a client wants by chance: of a negative count, each may come again.
+/// Parses the count of a random sample. A negative count allows repetition.
 pub(crate) fn drawn(arguments: &Arguments<'_>) -> Result<Draws, Reply> {
     match (arguments.len(), parse_integer(arguments.get(2))) {
         (2, _) => Ok(Draws::One),
@@ -214,7 +214,7 @@ pub(crate) fn drawn(arguments: &Arguments<'_>) -> Result<Draws, Reply> {
     }
 }
 
-/// Cells of one kind by chance, with their scores.
+/// Draws random cells of one kind, with their scores.
 pub(crate) fn by_chance(
     keys: &Keys<'_, '_>,
     key: &[u8],
@@ -235,9 +235,9 @@ pub(crate) fn by_chance(
     Ok(keys.at_each(key, kind, &places, usize::MAX)?)
 }
 
-/// So many of these places, each once.
+/// Draws up to `count` distinct indexes below `there`.
 fn distinct(count: u64, there: u64, chance: &mut fastrand::Rng) -> Vec<u64> {
-    // Of most of them it is quicker to leave some out than to find others.
+    // For more than half of them, shuffling is faster than rejection sampling.
     if count > there / 2 {
         let mut places: Vec<u64> = (0..there).collect();
         chance.shuffle(&mut places);
@@ -277,7 +277,7 @@ fn sscan(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> 
     scan(arguments, session, node, Collection::Set)
 }
 
-/// What is done with several sets.
+/// An operation that combines sets.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Algebra {
     Intersection,
@@ -296,7 +296,7 @@ impl Algebra {
     }
 }
 
-/// Reads all sets, and goes on with what they are together.
+/// Reads all the sets, and continues with their combination.
 fn combine(
     named: &[&[u8]],
     algebra: Algebra,
@@ -307,7 +307,7 @@ fn combine(
     if let Some(refused) = named.iter().find_map(|key| check_name(node, key).err()) {
         return refused.into();
     }
-    // Whatever is named again is read once; but a set may be taken from itself.
+    // Read a repeated key once, except that a set may be subtracted from itself.
     let mut seen = BTreeSet::new();
     let named = named.iter().enumerate().filter(|(at, key)| {
         let is_whole = *at == 0 && algebra == Algebra::Difference;
@@ -368,7 +368,7 @@ fn sintercard(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>
     combine(&named, Algebra::Intersection, session, node, move |members| Reply::count(members.len().min(limit)).into())
 }
 
-/// `[LIMIT n]`, from this argument on: how many to count at most.
+/// Parses `[LIMIT n]` at position `from` into the maximum to count.
 pub(crate) fn limit(arguments: &Arguments<'_>, from: usize) -> Result<usize, Reply> {
     match arguments.len() - from {
         0 => Ok(usize::MAX),

@@ -1,6 +1,7 @@
-//! Sorted sets: a cell per member. Of scores set at once the later counts, by hybrid clock; whole increments add up.
+//! Sorted-set commands. Each member is a cell. Of concurrent scores the later by hybrid clock wins, and increments add
+//! up.
 //!
-//! Places and ranges are looked up where the set is: see [`Keys::at_places`].
+//! Ranks and ranges are looked up on the coordinator: see [`Keys::at_places`].
 
 mod algebra;
 mod range;
@@ -48,7 +49,7 @@ pub(crate) static COMMANDS: &[Command] = &[
         WRITE_FAST,
         ONE_KEY,
         GROUP,
-        "Gives members scores; of those given at once the later counts.",
+        "Sets the scores of members; of concurrent scores, the later one wins.",
         zadd,
     )
     .and_on_coordinator(zadd_on_coordinator)
@@ -59,22 +60,30 @@ pub(crate) static COMMANDS: &[Command] = &[
         .with(Flags::BLIND_WRITE)
         .access(KeyAccess::All(Access::BOTH))
         .notifies(Events::Always("zincr")),
-    on_connection("ZREM", -3, REMOVE_FAST, ONE_KEY, GROUP, "Removes what is seen of members.", zrem)
+    on_connection("ZREM", -3, REMOVE_FAST, ONE_KEY, GROUP, "Removes members; a concurrent write survives.", zrem)
         .with(Flags::IDEMPOTENT)
         .notifies(Events::IfPositive("zrem")),
-    on_connection("ZSCORE", 3, READ_FAST, ONE_KEY, GROUP, "The score of a member.", zscore),
-    on_connection("ZMSCORE", -3, READ_FAST, ONE_KEY, GROUP, "The scores of members.", zmscore),
-    on_connection("ZCARD", 2, READ_FAST, ONE_KEY, GROUP, "How many members.", zcard)
+    on_connection("ZSCORE", 3, READ_FAST, ONE_KEY, GROUP, "Returns the score of a member.", zscore),
+    on_connection("ZMSCORE", -3, READ_FAST, ONE_KEY, GROUP, "Returns the scores of several members.", zmscore),
+    on_connection("ZCARD", 2, READ_FAST, ONE_KEY, GROUP, "Returns the number of members.", zcard)
         .access(KeyAccess::All(Access::NONE)),
-    read_on_coordinator("ZCOUNT", 4, READ_FAST, ONE_KEY, GROUP, "How many have a score in a range.", zcount),
-    read_on_coordinator("ZLEXCOUNT", 4, READ_FAST, ONE_KEY, GROUP, "How many have a name in a range.", zlexcount),
+    read_on_coordinator("ZCOUNT", 4, READ_FAST, ONE_KEY, GROUP, "Counts the members in a range of scores.", zcount),
+    read_on_coordinator(
+        "ZLEXCOUNT",
+        4,
+        READ_FAST,
+        ONE_KEY,
+        GROUP,
+        "Counts the members in a range of names.",
+        zlexcount,
+    ),
     read_on_coordinator(
         "ZRANK",
         -3,
         READ_FAST,
         ONE_KEY,
         GROUP,
-        "The place of a member, the lowest score first.",
+        "Returns the rank of a member, lowest score first.",
         zrank,
     ),
     read_on_coordinator(
@@ -83,30 +92,38 @@ pub(crate) static COMMANDS: &[Command] = &[
         READ_FAST,
         ONE_KEY,
         GROUP,
-        "The place of a member, the highest score first.",
+        "Returns the rank of a member, highest score first.",
         zrevrank,
     ),
-    read_on_coordinator("ZRANGE", -4, READ, ONE_KEY, GROUP, "Members by rank, score or name.", zrange),
-    read_on_coordinator("ZREVRANGE", -4, READ, ONE_KEY, GROUP, "Members by rank, the highest score first.", zrevrange),
-    read_on_coordinator("ZRANGEBYSCORE", -4, READ, ONE_KEY, GROUP, "Members by score.", zrangebyscore),
+    read_on_coordinator("ZRANGE", -4, READ, ONE_KEY, GROUP, "Returns members by rank, score or name.", zrange),
+    read_on_coordinator("ZREVRANGE", -4, READ, ONE_KEY, GROUP, "Returns members by rank, highest first.", zrevrange),
+    read_on_coordinator("ZRANGEBYSCORE", -4, READ, ONE_KEY, GROUP, "Returns members by score.", zrangebyscore),
     read_on_coordinator(
         "ZREVRANGEBYSCORE",
         -4,
         READ,
         ONE_KEY,
         GROUP,
-        "Members by score, the highest first.",
+        "Returns members by score, highest first.",
         zrevrangebyscore,
     ),
-    read_on_coordinator("ZRANGEBYLEX", -4, READ, ONE_KEY, GROUP, "Members by name.", zrangebylex),
-    read_on_coordinator("ZREVRANGEBYLEX", -4, READ, ONE_KEY, GROUP, "Members by name, the last first.", zrevrangebylex),
+    read_on_coordinator("ZRANGEBYLEX", -4, READ, ONE_KEY, GROUP, "Returns members by name.", zrangebylex),
+    read_on_coordinator(
+        "ZREVRANGEBYLEX",
+        -4,
+        READ,
+        ONE_KEY,
+        GROUP,
+        "Returns members by name, last first.",
+        zrevrangebylex,
+    ),
     on_connection(
         "ZRANGESTORE",
         -5,
         WRITE_IN_TURN,
         TWO_KEYS,
         GROUP,
-        "Keeps a range; reads, then writes.",
+        "Stores a range of members; not atomic.",
         algebra::zrangestore,
     )
     .access(KeyAccess::FirstAndRest(Access::WRITE, Access::READ)),
@@ -122,7 +139,7 @@ pub(crate) static COMMANDS: &[Command] = &[
         REMOVE_FAST,
         ONE_KEY,
         GROUP,
-        "Takes the lowest; on two sides of a partition perhaps twice.",
+        "Pops the lowest-scored members; both sides of a netsplit may pop the same one.",
         zpopmin,
     )
     .access(KeyAccess::All(Access::BOTH))
@@ -133,12 +150,12 @@ pub(crate) static COMMANDS: &[Command] = &[
         REMOVE_FAST,
         ONE_KEY,
         GROUP,
-        "Takes the highest; on two sides of a partition perhaps twice.",
+        "Pops the highest-scored members; both sides of a netsplit may pop the same one.",
         zpopmax,
     )
     .access(KeyAccess::All(Access::BOTH))
     .notifies(Events::IfWritten("zpopmax")),
-    on_connection("ZMPOP", -4, REMOVE_IN_TURN, COUNTED, GROUP, "Takes from the first set that has something.", zmpop)
+    on_connection("ZMPOP", -4, REMOVE_IN_TURN, COUNTED, GROUP, "Pops from the first non-empty sorted set.", zmpop)
         .and_on_coordinator(zmpop_on_coordinator)
         .access(KeyAccess::All(Access::BOTH))
         .notifies(Events::Custom(events::zmpop)),
@@ -148,7 +165,7 @@ pub(crate) static COMMANDS: &[Command] = &[
         BLOCKING,
         ALL_BUT_LAST,
         GROUP,
-        "ZPOPMIN of the first set that has something; waits.",
+        "Runs ZPOPMIN on the first non-empty sorted set, waiting if all are empty.",
         bzpopmin,
     )
     .access(KeyAccess::All(Access::BOTH))
@@ -159,34 +176,42 @@ pub(crate) static COMMANDS: &[Command] = &[
         BLOCKING,
         ALL_BUT_LAST,
         GROUP,
-        "ZPOPMAX of the first set that has something; waits.",
+        "Runs ZPOPMAX on the first non-empty sorted set, waiting if all are empty.",
         bzpopmax,
     )
     .access(KeyAccess::All(Access::BOTH))
     .categories(&["write", "sortedset", "blocking", "fast"]),
-    on_connection("BZMPOP", -5, BLOCKING, COUNTED_LATER, GROUP, "ZMPOP; waits for a member.", bzmpop)
+    on_connection("BZMPOP", -5, BLOCKING, COUNTED_LATER, GROUP, "Runs ZMPOP, waiting for a member.", bzmpop)
         .access(KeyAccess::All(Access::BOTH)),
-    read_on_coordinator("ZRANDMEMBER", -2, READ, ONE_KEY, GROUP, "Members by chance.", zrandmember),
-    on_connection("ZSCAN", -3, READ, ONE_KEY, GROUP, "Members and scores, page by page.", zscan),
-    on_connection("ZUNION", -3, READ, COUNTED, GROUP, "What is in any set, with scores put together.", algebra::zunion),
+    read_on_coordinator("ZRANDMEMBER", -2, READ, ONE_KEY, GROUP, "Returns random members.", zrandmember),
+    on_connection("ZSCAN", -3, READ, ONE_KEY, GROUP, "Returns a page of members and scores.", zscan),
+    on_connection("ZUNION", -3, READ, COUNTED, GROUP, "Returns a union, with combined scores.", algebra::zunion),
     on_connection(
         "ZINTER",
         -3,
         READ,
         COUNTED,
         GROUP,
-        "What is in all sets, with scores put together.",
+        "Returns an intersection, with combined scores.",
         algebra::zinter,
     ),
-    on_connection("ZDIFF", -3, READ, COUNTED, GROUP, "What is in the first set and in no other.", algebra::zdiff),
-    on_connection("ZINTERCARD", -3, READ, COUNTED, GROUP, "How many are in all sets.", algebra::zintercard),
+    on_connection(
+        "ZDIFF",
+        -3,
+        READ,
+        COUNTED,
+        GROUP,
+        "Returns the members that only the first set has.",
+        algebra::zdiff,
+    ),
+    on_connection("ZINTERCARD", -3, READ, COUNTED, GROUP, "Returns the size of an intersection.", algebra::zintercard),
     on_connection(
         "ZUNIONSTORE",
         -4,
         WRITE_IN_TURN,
         STORED,
         GROUP,
-        "Keeps what is in any set; reads, then writes.",
+        "Stores the union of sorted sets; not atomic.",
         algebra::zunionstore,
     )
     .access(KeyAccess::FirstAndRest(Access::WRITE, Access::READ)),
@@ -196,7 +221,7 @@ pub(crate) static COMMANDS: &[Command] = &[
         WRITE_IN_TURN,
         STORED,
         GROUP,
-        "Keeps what is in all sets; reads, then writes.",
+        "Stores the intersection of sorted sets; not atomic.",
         algebra::zinterstore,
     )
     .access(KeyAccess::FirstAndRest(Access::WRITE, Access::READ)),
@@ -206,13 +231,13 @@ pub(crate) static COMMANDS: &[Command] = &[
         WRITE_IN_TURN,
         STORED,
         GROUP,
-        "Keeps what is only in the first; reads, then writes.",
+        "Stores the members that only the first sorted set has; not atomic.",
         algebra::zdiffstore,
     )
     .access(KeyAccess::FirstAndRest(Access::WRITE, Access::READ)),
 ];
 
-/// A member with its score, in the order of a sorted set.
+/// A member and its score.
 pub(crate) type Scored = (Vec<u8>, f64);
 
 /// All members in their order: by score, then by name.
@@ -293,7 +318,7 @@ impl Adding {
     }
 }
 
-/// Without options the common case is one write; with them it is decided at the key.
+/// Sends a plain `ZADD` as one write. With options, it is forwarded to the coordinator.
 pub(crate) fn zadd(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
     let adding = match Adding::parse(arguments) {
         Ok(adding) if adding.is_plain() => adding,
@@ -463,7 +488,7 @@ fn rank(arguments: &Arguments<'_>, keys: &Keys<'_, '_>, reverse: bool) -> Done {
     Ok(if with_score { Reply::Array(vec![rank, score.into()]) } else { rank })
 }
 
-/// How many members there are, if the key is a sorted set.
+/// Returns the number of members, after checking the key's type.
 fn in_all(keys: &Keys<'_, '_>, key: &[u8]) -> Result<u64, Refused> {
     if of_kind(keys, key, CellKind::Score, &Read::Summary)?.kind.is_none() {
         return Ok(0);
@@ -531,7 +556,7 @@ fn zremrangebylex(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, _: &Arc<No
     remove_range(keys, arguments.get(1), Range::by_name(arguments.get(2), arguments.get(3))?)
 }
 
-/// Takes so many from an end.
+/// Pops up to `count` members from one end.
 fn pop(keys: &mut Keys<'_, '_>, key: &[u8], highest: bool, count: u64) -> Result<Vec<Scored>, Refused> {
     let there = in_all(keys, key)?;
     let count = count.min(there);

@@ -1,5 +1,4 @@
-//! SORT: the elements of a list, set or sorted set in an order of their own or of other keys; across slots not one
-//! moment's.
+//! `SORT`: orders a list, set or sorted set by its elements or by other keys. Reads across slots are not a snapshot.
 
 use std::cmp::Ordering;
 use std::sync::Arc;
@@ -32,23 +31,23 @@ pub(crate) static COMMANDS: &[Command] = &[
         WRITE_IN_TURN,
         ONE_KEY,
         "generic",
-        "Elements in an order; reads, then perhaps writes.",
+        "Sorts a list, set or sorted set, and returns or stores the result; not atomic.",
         sort,
     )
     .with(Flags::MOVABLE_KEYS)
     .access(KeyAccess::All(Access::READ))
     .stores(access::stored_by_sort)
     .categories(&["write", "set", "sortedset", "list", "dangerous", "slow"]),
-    on_connection("SORT_RO", -2, READ_IN_TURN, ONE_KEY, "generic", "Elements in an order.", sort_ro)
+    on_connection("SORT_RO", -2, READ_IN_TURN, ONE_KEY, "generic", "Returns a collection's elements, sorted.", sort_ro)
         .with(Flags::MOVABLE_KEYS)
         .access(KeyAccess::All(Access::READ))
         .categories(&["read", "set", "sortedset", "list", "dangerous", "slow"]),
 ];
 
-/// How many keys the elements' GETs may name.
+/// The maximum number of keys that the `GET` patterns may read.
 const GETS: usize = 1_000_000;
 
-/// A key, or a field of a hash, whose name is made of an element.
+/// A `BY` or `GET` pattern, which names a key or hash field for each element.
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Pattern {
     Element,
@@ -56,7 +55,7 @@ enum Pattern {
         name: Vec<u8>,
         field: Option<Vec<u8>>,
     },
-    /// Without a place for the element it is nothing.
+    /// A pattern without `*`, which names nothing.
     Nothing,
 }
 
@@ -75,7 +74,7 @@ impl Pattern {
         }
     }
 
-    /// What to read for an element.
+    /// Returns the read that the pattern needs for an element.
     fn request(&self, element: &[u8], asker: &RequestOptions, node: &Node) -> Option<Request> {
         let Pattern::Key { name, field } = self else { return None };
         let star = name.iter().position(|byte| *byte == b'*')?;
@@ -110,7 +109,7 @@ impl Pattern {
     }
 }
 
-/// What was asked for.
+/// The options of a `SORT`.
 struct Sorting {
     by: Pattern,
     gets: Vec<Pattern>,
@@ -162,7 +161,7 @@ impl Sorting {
         Ok(sorting)
     }
 
-    /// Keys whose names are made of elements may be any.
+    /// Requires read access to all keys if a pattern is used, because it can name any key.
     fn check_rights(&self, session: &Session) -> Result<(), Reply> {
         let by = matches!(self.by, Pattern::Key { .. }).then_some("BY");
         let Some(option) = by.or((!self.gets.is_empty()).then_some("GET")) else { return Ok(()) };
@@ -172,7 +171,7 @@ impl Sorting {
         Err(Reply::error(format!("ERR {option} option of SORT denied due to insufficient ACL permissions.")))
     }
 
-    /// The elements in their order, by what they weigh.
+    /// Sorts the elements by their weights, and applies the limit.
     fn order(&self, elements: Vec<Vec<u8>>, weights: &[Option<Vec<u8>>]) -> Result<Vec<Vec<u8>>, Reply> {
         let mut weighed = Vec::with_capacity(elements.len());
         for (element, weight) in elements.into_iter().zip(weights) {
@@ -189,7 +188,7 @@ impl Sorting {
             weighed.sort_by(|(x, x_name, x_element), (y, y_name, y_element)| {
                 let order = if self.by_name { x_name.cmp(y_name) } else { x.total_cmp(y) };
                 let order = match order {
-                    // By words of their own, those that weigh the same stay as they were.
+                    // With `BY` and `ALPHA`, ties keep their order.
                     Ordering::Equal if self.by_name && matches!(self.by, Pattern::Key { .. }) => Ordering::Equal,
                     Ordering::Equal => x_element.cmp(y_element),
                     other => other,
@@ -244,7 +243,7 @@ fn run(arguments: &Arguments<'_>, session: &Session, node: &Arc<Node>, may_store
     Step::ask_one(all, move |answer, node| match answer {
         Answer::Found(found) => match elements(&found) {
             Some(mut elements) => {
-                // A list or sorted set has an order to be turned round even if none is asked for.
+                // `DESC` reverses a list or sorted set even without sorting.
                 if sorting.by == Pattern::Nothing && sorting.descending {
                     elements.reverse();
                 }
@@ -271,7 +270,7 @@ fn elements(found: &Found) -> Option<Vec<Vec<u8>>> {
     }
 }
 
-/// Does a `SORT` look at keys that may be in other slots than its own? What a pattern says in braces is the same for all.
+/// Returns whether a `SORT` may read keys outside its own slot. A hash tag before the `*` fixes a pattern's slot.
 pub(crate) fn looks_elsewhere(arguments: &Arguments<'_>, node: &Node) -> bool {
     let is_elsewhere = |pattern: &[u8]| {
         let Some(star) = pattern.iter().position(|byte| *byte == b'*') else { return false };
@@ -290,7 +289,7 @@ fn check_patterns(patterns: &[Pattern], elements: &[Vec<u8>], node: &Node) -> Re
     elements.iter().try_for_each(|element| patterns.iter().try_for_each(|it| budget.charge(it.bytes_for(element))))
 }
 
-/// Reads what the elements are ordered by, orders them, and reads what is to be shown.
+/// Reads the `BY` keys, sorts the elements, then reads the `GET` keys.
 fn weigh(elements: Vec<Vec<u8>>, sorting: Sorting, node: &Arc<Node>) -> Step {
     if let Err(refused) = check_patterns(std::slice::from_ref(&sorting.by), &elements, node) {
         return refused.into();

@@ -1,5 +1,7 @@
-//! Streams: a cell per entry, in the order of their ids. What is added at once on two sides of a partition is all kept;
-//! an entry that comes late stands where its id says, and `DOT.XREAD` shows it all the same.
+//! Stream commands. Each entry is a cell, ordered by id.
+//!
+//! Entries added on both sides of a netsplit are all kept. A late entry takes the place that its id gives it, and
+//! `DOT.XREAD` still returns it.
 
 pub(crate) mod groups;
 pub(crate) mod info;
@@ -39,7 +41,7 @@ use crate::request::values::of_kind;
 use crate::resp::{Reply, parse_integer};
 
 const GROUP: &str = "stream";
-/// How many entries are asked for at once.
+/// The number of entries in one read.
 const PAGE_ENTRIES: u32 = 1_000;
 
 pub(crate) static COMMANDS: &[Command] = &[
@@ -49,25 +51,26 @@ pub(crate) static COMMANDS: &[Command] = &[
         WRITE_FAST,
         ONE_KEY,
         GROUP,
-        "Adds an entry behind the last; on two sides of a partition both.",
+        "Appends an entry; entries added on both sides of a netsplit are all kept.",
         xadd,
     )
     .with(Flags::BLIND_WRITE)
     .notifies(Events::Custom(events::xadd)),
     on_coordinator("XTRIM", -4, REMOVE, ONE_KEY, GROUP, "Removes the oldest entries.", xtrim)
         .notifies(Events::IfPositive("xtrim")),
-    on_coordinator("XDEL", -3, REMOVE_FAST, ONE_KEY, GROUP, "Removes entries.", xdel)
+    on_coordinator("XDEL", -3, REMOVE_FAST, ONE_KEY, GROUP, "Removes entries by id.", xdel)
         .notifies(Events::IfPositive("xdel")),
-    on_connection("XLEN", 2, READ_FAST, ONE_KEY, GROUP, "How many entries.", xlen).access(KeyAccess::All(Access::NONE)),
-    on_connection("XRANGE", -4, READ_IN_TURN, ONE_KEY, GROUP, "Entries from one id to another.", xrange),
-    on_connection("XREVRANGE", -4, READ_IN_TURN, ONE_KEY, GROUP, "Entries from one id down to another.", xrevrange),
+    on_connection("XLEN", 2, READ_FAST, ONE_KEY, GROUP, "Returns the number of entries.", xlen)
+        .access(KeyAccess::All(Access::NONE)),
+    on_connection("XRANGE", -4, READ_IN_TURN, ONE_KEY, GROUP, "Returns the entries in a range of ids.", xrange),
+    on_connection("XREVRANGE", -4, READ_IN_TURN, ONE_KEY, GROUP, "Returns a range of entries, last first.", xrevrange),
     on_connection(
         "XREAD",
         -4,
         &["readonly", "blocking", "movablekeys", IN_TURN],
         KeySpec::Streams,
         GROUP,
-        "Entries behind an id, of several streams; may wait for some.",
+        "Returns the entries after an id in each stream, optionally waiting for some.",
         xread,
     ),
     on_connection(
@@ -76,7 +79,7 @@ pub(crate) static COMMANDS: &[Command] = &[
         &["readonly", "noscript", IN_TURN],
         ONE_KEY,
         "dot",
-        "key cursor: entries the cursor has not seen, wherever they stand, and the next cursor.",
+        "key cursor: returns the entries that the cursor has not seen, including late ones, and the next cursor.",
         dot_xread,
     ),
 ];
@@ -85,12 +88,12 @@ fn invalid_id() -> Reply {
     Reply::error("ERR Invalid stream ID specified as stream command argument")
 }
 
-/// Entries that a cell shows: one, unless two sides of a partition were told to use the same id.
+/// Returns the entries in a cell: one, unless both sides of a netsplit were given the same explicit id.
 fn shown(id: EntryId, cell: &CellState) -> std::vec::IntoIter<Reply> {
     shown_but(id, cell, &Context::new())
 }
 
-/// The same, but for those that were seen.
+/// Returns the entries in a cell that `seen` does not cover.
 fn shown_but(id: EntryId, cell: &CellState, seen: &Context) -> std::vec::IntoIter<Reply> {
     let siblings: Vec<Reply> = reading::siblings(&cell.live)
         .into_iter()
@@ -136,7 +139,7 @@ struct Ranging {
     from: EntryId,
     upto: EntryId,
     is_back: bool,
-    /// How many more are wanted.
+    /// The number of entries still wanted.
     wanted: u64,
     shown: Vec<Reply>,
 }
@@ -215,8 +218,8 @@ fn range(arguments: &Arguments<'_>, session: &Session, node: &Arc<Node>, is_back
     Ok(Ranging { key, quorums: session.quorums, from, upto, is_back, wanted, shown: Vec::new() }.ask(node))
 }
 
-/// `-`, `+`, an id, or an id that is not meant itself. A first one without a number begins with its millisecond, a last
-/// one ends with it.
+/// Parses `-`, `+`, an id, or an exclusive `(id`. An id without a sequence number gets `seq`: the lowest for a start,
+/// and the highest for an end.
 fn bound(text: &[u8], seq: u64) -> Result<EntryId, Refused> {
     match text {
         b"-" => Ok(EntryId::MIN),
@@ -230,10 +233,10 @@ fn bound(text: &[u8], seq: u64) -> Result<EntryId, Refused> {
     }
 }
 
-/// A stream, and behind which of its ids; nothing: behind the last there is.
+/// A stream, and the id to read after. `None` stands for `$`, its last id.
 type From = (Vec<u8>, Option<EntryId>);
 
-/// What XREAD was asked for.
+/// The arguments of an `XREAD`.
 struct Reading {
     streams: Vec<From>,
     count: u32,
@@ -257,7 +260,7 @@ impl Awaited for Reading {
         self.streams.iter().map(request).collect()
     }
 
-    /// What there is, and where the streams end of which only that was asked; an error in its place.
+    /// Also resolves each `$` to the stream's current last id.
     fn take(&mut self, answers: &[Answer], node: &Node) -> Result<Vec<(Reply, Reply)>, Reply> {
         let mut read = Vec::new();
         for ((key, id), answer) in self.streams.iter_mut().zip(answers) {
@@ -281,13 +284,13 @@ impl Awaited for Reading {
 
 /// Reads that may wait for entries.
 trait Awaited: Sized + 'static {
-    /// The streams.
+    /// Returns the keys of the streams.
     fn keys(&self) -> Vec<Vec<u8>>;
 
-    /// What to ask, and to ask again.
+    /// Returns the requests for one attempt.
     fn requests(&self, node: &Node) -> Vec<Request>;
 
-    /// What there is, by stream; an error in its place.
+    /// Extracts the entries of each stream from the answers, or an error reply.
     fn take(&mut self, answers: &[Answer], node: &Node) -> Result<Vec<(Reply, Reply)>, Reply>;
 }
 
@@ -298,12 +301,12 @@ fn xread(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> 
     }
 }
 
-/// Asks for entries, and waits for some if there are none and that is wanted.
+/// Reads entries, and blocks if there are none and `BLOCK` was given.
 fn begin(reading: impl Awaited, block_ms: Option<u64>, session: &Session, node: &Arc<Node>) -> Step {
     begin_for((session.id, session.seen.clone()), reading, block_ms, node)
 }
 
-/// The same for this client, if there is one (else nothing waits).
+/// Like [`begin`], given a client id and session clock. Client 0 has no connection, and never blocks.
 fn begin_for(
     (client, seen): (u64, Option<Seen>),
     mut reading: impl Awaited,
@@ -326,7 +329,7 @@ fn begin_for(
     )
 }
 
-/// How long `BLOCK` says to wait, in milliseconds.
+/// Parses the timeout of `BLOCK`, in milliseconds.
 fn block_ms(text: &[u8]) -> Result<u64, Refused> {
     let ms = parse_integer(text).ok_or_else(|| Reply::error("ERR timeout is not an integer or out of range"))?;
     Ok(u64::try_from(ms).map_err(|_| Reply::error("ERR timeout is negative"))?)
@@ -335,7 +338,7 @@ fn block_ms(text: &[u8]) -> Result<u64, Refused> {
 /// A stream and an id, as they were given.
 type Named<'a> = (&'a [u8], &'a [u8]);
 
-/// `key .. id ..` behind the word STREAMS.
+/// Parses `key .. id ..` after `STREAMS`.
 fn streams_behind<'a>(arguments: &Arguments<'a>, at: usize) -> Result<Vec<Named<'a>>, Refused> {
     let rest = arguments.len().saturating_sub(at + 1);
     if rest == 0 {
@@ -411,20 +414,20 @@ async fn wait(
             return Reply::NullArray;
         }
         let again = Instant::now() + if sees_all(&keys, node) { AGAIN_IF_SEEN } else { AGAIN };
-        // Whoever is woken at the last moment looks once more.
+        // The loop reads once more, even after the timeout.
         let _ = timeout_at(deadline.map_or(again, |deadline| deadline.min(again)), waiting.changed()).await;
     }
 }
 
-/// The cursor is a session's text and a mark of the key: all that was seen of the partition, so that an entry that
-/// comes late is news wherever it stands. O(entries).
+/// The cursor is a session token plus a checksum of the key. It covers all events seen in the partition, so a late
+/// entry is returned whatever its id. O(entries).
 fn dot_xread(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
     let (key, cursor) = (arguments.get(1), Seen::default());
     if let Err(refused) = check_name(node, key) {
         return refused.into();
     }
     if !session.has_connection() {
-        return Reply::error("ERR DOT.XREAD is for a connection, not for a script or a transaction").into();
+        return Reply::error("ERR DOT.XREAD cannot be used in a script or a transaction").into();
     }
     let mark = format!(".{:08x}", crc32fast::hash(key));
     if let Err(why) = go_on(&cursor, arguments.get(2), mark.as_bytes()) {
@@ -452,11 +455,11 @@ fn dot_xread(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>)
     })
 }
 
-/// Takes a cursor in: the text of what was seen, and the mark of its key.
+/// Checks that a cursor belongs to this key, and loads its session token.
 fn go_on(cursor: &Seen, text: &[u8], mark: &[u8]) -> Result<(), String> {
     match text.strip_suffix(mark) {
         _ if text == b"-" => Ok(()),
         Some(text) => cursor.join_text(text),
-        None => Err("this is no cursor of this stream".to_owned()),
+        None => Err("the cursor does not belong to this stream".to_owned()),
     }
 }

@@ -1,4 +1,4 @@
-//! Strings and numbers: one cell per key.
+//! String and counter commands. Each key is one cell.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -36,35 +36,35 @@ pub(crate) static COMMANDS: &[Command] = &[
         READ_FAST,
         ONE_KEY,
         GROUP,
-        "The value; of several siblings, the same one from every node.",
+        "Returns a string's value; among siblings, every node picks the same one.",
         get,
     ),
-    on_connection("SET", -3, WRITE, ONE_KEY, GROUP, "Replaces what the coordinator sees of the key.", set)
+    on_connection("SET", -3, WRITE, ONE_KEY, GROUP, "Sets a value, replacing the coordinator's siblings.", set)
         .and_on_coordinator(set_on_coordinator)
         .with(Flags::IDEMPOTENT)
         .with(Flags::BLIND_WRITE)
         .access(KeyAccess::ByArguments(access::of_set))
         .notifies(Events::Custom(events::set)),
-    on_coordinator("SETNX", 3, WRITE_FAST, ONE_KEY, GROUP, "Sets what the coordinator sees no value of.", setnx)
+    on_coordinator("SETNX", 3, WRITE_FAST, ONE_KEY, GROUP, "Sets a key that the coordinator lacks.", setnx)
         .notifies(Events::IfWritten("set")),
-    on_coordinator("SETEX", 4, WRITE, ONE_KEY, GROUP, "Sets, with seconds to live.", setex)
+    on_coordinator("SETEX", 4, WRITE, ONE_KEY, GROUP, "Sets a value with a TTL in seconds.", setex)
         .with(Flags::IDEMPOTENT)
         .with(Flags::BLIND_WRITE)
         .notifies(Events::Custom(events::setex)),
-    on_coordinator("PSETEX", 4, WRITE, ONE_KEY, GROUP, "Sets, with milliseconds to live.", psetex)
+    on_coordinator("PSETEX", 4, WRITE, ONE_KEY, GROUP, "Sets a value with a TTL in milliseconds.", psetex)
         .with(Flags::IDEMPOTENT)
         .with(Flags::BLIND_WRITE)
         .notifies(Events::Custom(events::setex)),
-    on_coordinator("GETSET", 3, WRITE_FAST, ONE_KEY, GROUP, "Sets, and tells what it replaced.", getset)
+    on_coordinator("GETSET", 3, WRITE_FAST, ONE_KEY, GROUP, "Sets a value and returns the old one.", getset)
         .with(Flags::READS_STRING)
         .with(Flags::NOTIFIES_MISS)
         .access(KeyAccess::All(Access::BOTH))
         .notifies(Events::IfWritten("set")),
-    on_coordinator("GETDEL", 2, REMOVE_FAST, ONE_KEY, GROUP, "Tells the value and removes it.", getdel)
+    on_coordinator("GETDEL", 2, REMOVE_FAST, ONE_KEY, GROUP, "Returns a value and removes the key.", getdel)
         .with(Flags::READS_STRING)
         .with(Flags::NOTIFIES_MISS)
         .access(KeyAccess::All(Access::BOTH)),
-    on_coordinator("GETEX", -2, WRITE_FAST, ONE_KEY, GROUP, "Tells the value and changes how long it lives.", getex)
+    on_coordinator("GETEX", -2, WRITE_FAST, ONE_KEY, GROUP, "Returns a value and changes its TTL.", getex)
         .with(Flags::READS_STRING)
         .with(Flags::NOTIFIES_MISS)
         .access(KeyAccess::All(Access::BOTH))
@@ -75,31 +75,23 @@ pub(crate) static COMMANDS: &[Command] = &[
         READ_FAST,
         ALL_KEYS,
         GROUP,
-        "The values of several keys; not one moment's across slots.",
+        "Returns the values of several keys; not a snapshot across slots.",
         mget,
     ),
-    on_connection("MSET", -3, WRITE, PAIRS, GROUP, "Sets several keys; not at one moment across slots.", mset)
+    on_connection("MSET", -3, WRITE, PAIRS, GROUP, "Sets several keys; not atomic across slots.", mset)
         .with(Flags::IDEMPOTENT)
         .with(Flags::BLIND_WRITE)
         .notifies(Events::Custom(events::mset)),
-    on_coordinator(
-        "MSETNX",
-        -3,
-        WRITE,
-        PAIRS,
-        GROUP,
-        "Sets several keys of one slot if there is none of them.",
-        msetnx,
-    )
-    .notifies(Events::Custom(events::mset)),
-    on_connection("STRLEN", 2, READ_FAST, ONE_KEY, GROUP, "How long the value is.", strlen)
+    on_coordinator("MSETNX", -3, WRITE, PAIRS, GROUP, "Sets several keys of one slot if none of them exists.", msetnx)
+        .notifies(Events::Custom(events::mset)),
+    on_connection("STRLEN", 2, READ_FAST, ONE_KEY, GROUP, "Returns the length of a value.", strlen)
         .access(KeyAccess::All(Access::NONE)),
-    on_coordinator("APPEND", 3, WRITE_FAST, ONE_KEY, GROUP, "Appends to what the coordinator sees.", append)
+    on_coordinator("APPEND", 3, WRITE_FAST, ONE_KEY, GROUP, "Appends to the coordinator's value.", append)
         .with(Flags::READS_STRING)
         .notifies(Events::Always("append")),
-    on_connection("GETRANGE", 4, READ, ONE_KEY, GROUP, "A part of the value.", getrange),
-    on_connection("SUBSTR", 4, READ, ONE_KEY, GROUP, "A part of the value.", getrange),
-    on_coordinator("SETRANGE", 4, WRITE, ONE_KEY, GROUP, "Overwrites a part of what the coordinator sees.", setrange)
+    on_connection("GETRANGE", 4, READ, ONE_KEY, GROUP, "Returns a substring of a value.", getrange),
+    on_connection("SUBSTR", 4, READ, ONE_KEY, GROUP, "Returns a substring, like GETRANGE.", getrange),
+    on_coordinator("SETRANGE", 4, WRITE, ONE_KEY, GROUP, "Overwrites part of the coordinator's value.", setrange)
         .with(Flags::READS_STRING)
         .notifies(Events::IfWritten("setrange")),
     on_connection("INCR", 2, WRITE_FAST, ONE_KEY, GROUP, "Adds 1; concurrent increments add up.", incr)
@@ -124,7 +116,7 @@ pub(crate) static COMMANDS: &[Command] = &[
         WRITE_FAST,
         ONE_KEY,
         GROUP,
-        "Adds a number; concurrent increments add up.",
+        "Adds a float; concurrent increments add up.",
         incrbyfloat,
     )
     .with(Flags::BLIND_WRITE)
@@ -136,7 +128,7 @@ pub(crate) static COMMANDS: &[Command] = &[
         READ,
         crate::command::spec::TWO_KEYS,
         GROUP,
-        "The longest common subsequence of two values.",
+        "Returns the longest common subsequence of two values.",
         lcs,
     ),
 ];
@@ -154,7 +146,7 @@ fn strlen(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) ->
     })
 }
 
-/// Without options the common case is one write; with them it is decided at the key.
+/// Sends a plain `SET` as one write. With options, it is forwarded to the coordinator.
 fn set(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
     if arguments.len() > 3 {
         return match SetOptions::parse(arguments) {
@@ -175,7 +167,7 @@ struct SetOptions {
     present_only: bool,
     tells: bool,
     keeps_deadline: bool,
-    /// The word and the place of its number.
+    /// The kind of expiry time, and the position of its argument.
     expires: Option<(Deadline, usize)>,
 }
 
@@ -202,7 +194,7 @@ impl SetOptions {
     }
 }
 
-/// SET with options, where its key is.
+/// Executes a `SET` on the coordinator.
 pub(crate) fn set_on_coordinator(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, _: &Arc<Node>) -> Done {
     let (key, value) = (arguments.get(1), arguments.get(2));
     let options = SetOptions::parse(arguments)?;
@@ -374,14 +366,13 @@ fn getrange(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) 
     })
 }
 
-/// The places of a string from one to another, both included, negative ones from the end; what lies before the start
-/// counts as the start.
+/// Converts inclusive string offsets into a range. Negative ones count from the end, and are clamped to the start.
 pub(crate) fn range_of(len: usize, from: i64, to: i64) -> std::ops::Range<usize> {
-    // What begins and ends before the start is nothing, whatever it is cut to.
+    // A reversed negative range is empty, even if clamping would make its ends equal.
     if from < 0 && to < 0 && from > to { 0..0 } else { cut_range(len, from, to) }
 }
 
-/// The same for BITPOS, which looks at the first byte where both ends lie before the start.
+/// Like [`range_of`], but for `BITPOS`, which reads the first byte if both offsets lie before the start.
 pub(crate) fn cut_range(len: usize, from: i64, to: i64) -> std::ops::Range<usize> {
     let len = len as i64;
     let place = |at: i64| if at < 0 { at.saturating_add(len) } else { at };
@@ -453,7 +444,7 @@ pub(crate) fn add_float(
     if !(now + added).is_finite() {
         return Err(Reply::error("ERR increment would produce NaN or Infinity").into());
     }
-    // Redis also takes forms that are no number to a merge, such as hexadecimal ones.
+    // Redis also accepts forms that a merge cannot parse, such as hexadecimal.
     let plain = |text: &[u8], number: f64| {
         if number::parse(text).is_some() { text.to_vec() } else { number.to_string().into() }
     };
@@ -465,8 +456,10 @@ pub(crate) fn add_float(
     Ok(winner(&keys.read(key, &Read::Cells(vec![cell.clone()]))?, &cell).unwrap_or_default())
 }
 
-/// Adds to a number so that concurrent increments add up. Gives `false`, and the caller writes the sum instead, if one of
-/// the two is not finite, or if they are not plain decimals and nothing can be concurrent or a node could not read them.
+/// Adds to a number so that concurrent increments add up.
+///
+/// Returns `false`, and the caller writes the sum instead, if an operand is not finite. It also does so if the operands
+/// are not plain decimals, and either nothing can be concurrent or some node could not read the increment.
 pub(crate) fn increment(
     keys: &mut Keys<'_, '_>,
     node: &Node,
@@ -493,7 +486,7 @@ fn lcs(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> St
         3 => false,
         4 if arguments.is(3, "LEN") => true,
         _ => {
-            return Reply::error("ERR LCS takes two keys and LEN; IDX, MINMATCHLEN and WITHMATCHLEN are not there")
+            return Reply::error("ERR LCS takes two keys and LEN; IDX, MINMATCHLEN and WITHMATCHLEN are not supported")
                 .into();
         }
     };
@@ -512,9 +505,9 @@ fn lcs(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> St
             values.push(winner(found, &CellId::value()).unwrap_or_default());
         }
         match (&values[..], only_len) {
-            ([x, y], _) if (x.len() + 1).saturating_mul(y.len() + 1) > LCS_CELLS => {
-                Reply::error(format!("ERR the values are too long for LCS: their lengths' product is over {LCS_CELLS}"))
-            }
+            ([x, y], _) if (x.len() + 1).saturating_mul(y.len() + 1) > LCS_CELLS => Reply::error(format!(
+                "ERR the values are too long for LCS: the product of their lengths is over {LCS_CELLS}"
+            )),
             ([x, y], true) => Reply::count(common_subsequence(x, y).len()),
             ([x, y], false) => Reply::bulk(common_subsequence(x, y)),
             _ => Reply::Null,
@@ -522,10 +515,10 @@ fn lcs(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> St
     })
 }
 
-/// How large a table LCS may fill.
+/// The maximum size of the table that `LCS` fills.
 const LCS_CELLS: usize = 64 * 1024 * 1024;
 
-/// By the table of all prefixes. O(lengths' product) of time and memory.
+/// Uses dynamic programming over all prefixes. O(product of the lengths) in time and memory.
 fn common_subsequence(x: &[u8], y: &[u8]) -> Vec<u8> {
     let width = y.len() + 1;
     let mut table = vec![0_u32; (x.len() + 1) * width];

@@ -1,4 +1,4 @@
-//! What nodes lack of each other, and the scrub that finds what is damaged.
+//! `DOT.ENTROPY` and `DOT.SCRUB`: replication lag between nodes, and the check for damaged data.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -20,7 +20,7 @@ pub(crate) static COMMANDS: &[Command] = &[
         &["readonly", "admin"],
         NO_KEYS,
         "dot",
-        "What this node and each other lack of one another, in events.",
+        "Returns, for each peer, how many events it lacks and how many this node lacks.",
         entropy,
     ),
     on_connection(
@@ -29,25 +29,25 @@ pub(crate) static COMMANDS: &[Command] = &[
         &["admin"],
         NO_KEYS,
         "dot",
-        "Reads everything this node has, in the background, and sets right what is damaged.",
+        "Starts a background check of all data on this node, which repairs any damage.",
         scrub,
     ),
 ];
 
-/// Who answers and lacks so many events is not up to date, however much is being written.
+/// A reachable node that lacks this many events counts as behind, whatever the write rate.
 pub(crate) const BEHIND_EVENTS: u64 = 10_000;
 
-/// What a node and this one lack of each other, in events, over all partitions.
+/// The events that a peer and this node lack from each other, summed over all partitions.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Lack {
-    /// Events it lacks, by its last word.
+    /// Events that the peer lacks, according to its last report.
     pub(crate) there: u64,
-    /// Events it has that this node lacks.
+    /// Events that the peer has and this node lacks.
     pub(crate) here: u64,
     partitions: u64,
 }
 
-/// The same, per node.
+/// Sums the answers of all partitions for each peer.
 pub(crate) fn lacks(answers: &[Answer]) -> BTreeMap<NodeId, Lack> {
     let mut sums: BTreeMap<NodeId, Lack> = BTreeMap::new();
     for answer in answers {

@@ -1,4 +1,4 @@
-//! DOT.BUCKET: what requests of keys with a common prefix ask for if nobody says otherwise.
+//! `DOT.BUCKET`: default quorums for the keys with a common prefix.
 
 use std::sync::Arc;
 
@@ -21,7 +21,7 @@ pub(crate) static COMMANDS: &[Command] = &[on_connection(
     &["admin"],
     NO_KEYS,
     "dot",
-    "SET prefix [R n] [W n] [PR n] [PW n] [DW n] [STRICT|SLOPPY] [MONOTONIC] [TIMEOUT ms]; GET key; LIST; DEL prefix: what requests of such keys ask for.",
+    "SET prefix [R n] [W n] [PR n] [PW n] [DW n] [STRICT|SLOPPY] [MONOTONIC] [TIMEOUT ms]; GET key; LIST; DEL prefix: manages the default quorums of keys with a prefix.",
     run,
 ).subcommands(subcommands::DOT_BUCKET)];
 
@@ -39,7 +39,7 @@ fn run(arguments: &Arguments<'_>, _: &mut Session, node: &Arc<Node>) -> Step {
         }
         ("DEL", 3) => {
             let is_there = node.buckets.all().iter().any(|bucket| bucket.prefix == arguments.get(2));
-            // Nothing is said of what was never decided.
+            // Do not gossip the removal of a bucket that does not exist.
             if is_there {
                 decide(arguments.get(2), None, node).map(|_| Reply::Integer(1))
             } else {
@@ -52,7 +52,7 @@ fn run(arguments: &Arguments<'_>, _: &mut Session, node: &Arc<Node>) -> Step {
 }
 
 fn set(arguments: &Arguments<'_>, node: &Arc<Node>) -> Result<Reply, Reply> {
-    // The options of DOT.WITH, in which the prefix stands where that command's name does.
+    // Parse as the options of `DOT.WITH`, with the prefix in place of the command name.
     let options = arguments.after(2);
     let With { quorums, receipt, inner } = with_options(&options)?;
     if receipt || inner < options.len() {
@@ -62,19 +62,19 @@ fn set(arguments: &Arguments<'_>, node: &Arc<Node>) -> Result<Reply, Reply> {
     let wanted = [quorums.r, quorums.w, quorums.pr, quorums.pw, quorums.dw].into_iter().flatten().max();
     if wanted.is_some_and(|wanted| wanted > replicas) {
         return Err(Reply::error(format!(
-            "ERR keys have {replicas} owners (DOT.LAYOUT STAGE REPLICAS): no request could be answered"
+            "ERR keys have {replicas} owners (DOT.LAYOUT STAGE REPLICAS): a larger quorum can never be met"
         )));
     }
     let all = node.buckets.all();
     if all.len() >= MAX_BUCKETS && !all.iter().any(|bucket| bucket.prefix == prefix) {
         return Err(Reply::error(format!(
-            "ERR there are {MAX_BUCKETS} buckets, and there can be no more: DOT.BUCKET DEL removes one"
+            "ERR the limit of {MAX_BUCKETS} buckets is reached: DOT.BUCKET DEL removes one"
         )));
     }
     decide(prefix, Some(&quorums), node)
 }
 
-/// It is on this node's disk when this returns, and on its way to every node that answers.
+/// Sets or removes a bucket. On return the change is on this node's disk, and on its way to every reachable node.
 fn decide(prefix: &[u8], quorums: Option<&Quorums>, node: &Arc<Node>) -> Result<Reply, Reply> {
     let value = quorums.map(encode);
     let mut outcome = Ok(());

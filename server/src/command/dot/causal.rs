@@ -1,4 +1,4 @@
-//! What concurrency did, to be seen and steered: siblings, contexts, conflicts.
+//! The commands that read and resolve siblings with causal contexts: `DOT.GET`, `DOT.SET`, `DOT.RESOLVE` and others.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -29,11 +29,11 @@ use crate::request::step::Step;
 use crate::request::values::of_kind;
 use crate::resp::{Reply, parse_integer};
 
-/// What the removal of a cell takes between nodes beside its names, about.
+/// The approximate wire size of a cell's removal, without its key and name.
 const REMOVAL_BYTES: usize = 64;
-/// How many siblings one command writes.
+/// The maximum number of siblings that one command writes.
 const VALUES_AT_ONCE: usize = 4_096;
-/// The same of what each of them has seen, in runs of events.
+/// The maximum number of context intervals that those siblings carry in total.
 const RUNS_AT_ONCE: usize = 1 << 20;
 
 pub(crate) static COMMANDS: &[Command] = &[
@@ -43,7 +43,7 @@ pub(crate) static COMMANDS: &[Command] = &[
         &["readonly"],
         ONE_KEY,
         "dot",
-        "key [FIELD f | MEMBER m]: the siblings, and the context to replace them with.",
+        "key [FIELD f | MEMBER m]: returns the siblings, and the causal context that replaces them.",
         get,
     ),
     on_connection(
@@ -52,7 +52,7 @@ pub(crate) static COMMANDS: &[Command] = &[
         &["write", "denyoom"],
         ONE_KEY,
         "dot",
-        "key context value [ALSO n value ..] [FIELD f] [EX s | PX ms | EXAT s | PXAT ms | KEEPTTL] [IFCURRENT] [XX]: replaces exactly what the context has seen.",
+        "key context value [ALSO n value ..] [FIELD f] [EX s | PX ms | EXAT s | PXAT ms | KEEPTTL] [IFCURRENT] [XX]: replaces exactly the siblings that the context covers.",
         set,
     )
     .and_on_coordinator(set_on_coordinator).notifies(Events::Custom(events::dot_set)),
@@ -62,7 +62,7 @@ pub(crate) static COMMANDS: &[Command] = &[
         &["write"],
         ONE_KEY,
         "dot",
-        "key context [FIELD f | MEMBER m]: removes exactly what the context has seen.",
+        "key context [FIELD f | MEMBER m]: removes exactly the siblings that the context covers.",
         del,
     ).notifies(Events::Custom(events::dot_del)),
     on_coordinator(
@@ -71,7 +71,7 @@ pub(crate) static COMMANDS: &[Command] = &[
         WRITE,
         ONE_KEY,
         "dot",
-        "key PICK n | LWW | MIN | MAX | BITOR | VALUE v [FIELD f], or key TYPE t: decides between the siblings, or the types, there are.",
+        "key PICK n | LWW | MIN | MAX | BITOR | VALUE v [FIELD f], or key TYPE t: replaces the siblings with one value, or keeps one of the key's types.",
         resolve,
     ).access(KeyAccess::All(Access::BOTH)).notifies(Events::Custom(events::dot_resolve)),
     on_connection(
@@ -80,7 +80,7 @@ pub(crate) static COMMANDS: &[Command] = &[
         &["readonly", "noscript", "blocking", IN_TURN],
         ONE_KEY,
         "dot",
-        "key context ms [FIELD f | MEMBER m]: waits for something the context has not seen.",
+        "key context ms [FIELD f | MEMBER m]: waits for a change that the context does not cover.",
         poll,
     ),
     on_connection(
@@ -89,23 +89,23 @@ pub(crate) static COMMANDS: &[Command] = &[
         &["readonly", IN_TURN],
         NO_KEYS,
         "dot",
-        "cursor [MATCH p] [COUNT n]: keys with siblings or several types.",
+        "cursor [MATCH p] [COUNT n]: returns a page of the keys that have siblings or several types.",
         conflicts,
     ).categories(&["dot", "keyspace", "read", "dangerous", "slow"]),
-    on_connection("DOT.TYPES", 2, &["readonly", "fast"], ONE_KEY, "dot", "key: every type that it was written as, the one that commands see first.", types).access(KeyAccess::All(Access::NONE)),
-    on_connection("DOT.EXPLAIN", 2, &["readonly"], ONE_KEY, "dot", "key: its owners, and where each stands.", explain::run).access(KeyAccess::All(Access::NONE)),
+    on_connection("DOT.TYPES", 2, &["readonly", "fast"], ONE_KEY, "dot", "key: returns all types of the key, starting with the one that commands see.", types).access(KeyAccess::All(Access::NONE)),
+    on_connection("DOT.EXPLAIN", 2, &["readonly"], ONE_KEY, "dot", "key: returns the key's owners and the state of each replica.", explain::run).access(KeyAccess::All(Access::NONE)),
     on_connection(
         "DOT.MODE",
         -1,
         &["fast", IN_TURN],
         NO_KEYS,
         "dot",
-        "[OFF | PUSH | ATTR | STRICT]: contexts and siblings told before each reply about a string, or no such reply where there are any.",
+        "[OFF | PUSH | ATTR | STRICT]: sends the context and sibling count before each reply about a string (PUSH, ATTR), or refuses to read a string that has siblings (STRICT).",
         modes::mode,
     ),
 ];
 
-/// `[FIELD f | MEMBER m]` and whatever else a command takes.
+/// `[FIELD f | MEMBER m]` and the other options of these commands.
 struct Options {
     cell: CellId,
     also: Vec<ByteString>,
@@ -114,17 +114,17 @@ struct Options {
     lifetime: Option<Lifetime>,
 }
 
-/// What a command says of how long a key lives.
+/// The TTL option of a command.
 #[derive(Clone, Copy)]
 enum Lifetime {
-    /// As long as the argument at this place says.
+    /// Expire at the time given by the argument at this position.
     Ends(Deadline, usize),
-    /// As long as it was to.
+    /// `KEEPTTL`.
     Stays,
 }
 
 impl Options {
-    /// The cell, for commands that take nothing else.
+    /// Returns the cell, or a syntax error if any other option was given.
     fn only_cell(self) -> Result<CellId, Reply> {
         let is_plain = self.also.is_empty() && !self.if_current && !self.if_present && self.lifetime.is_none();
         if is_plain { Ok(self.cell) } else { Err(Reply::syntax_error()) }
@@ -183,13 +183,13 @@ fn get(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> St
     read(session, node, arguments.get(1), what, move |found| seen(&found, &key, &shown_member(cell, &found), &shared))
 }
 
-/// A member may be one of a set, or of a sorted set.
+/// Returns the cells to read: a member may belong to a set or a sorted set.
 fn either_member(cell: &CellId) -> Vec<CellId> {
     let scored = (cell.kind == CellKind::Member).then(|| CellId::score(cell.name.as_slice()));
     std::iter::once(cell.clone()).chain(scored).collect()
 }
 
-/// Which of both it is in what was found.
+/// Picks the set's or the sorted set's cell, according to the key's type.
 fn shown_member(cell: CellId, found: &Found) -> CellId {
     match (cell.kind, found.kind) {
         (CellKind::Member, Some(CellKind::Score)) => CellId::score(cell.name),
@@ -197,7 +197,7 @@ fn shown_member(cell: CellId, found: &Found) -> CellId {
     }
 }
 
-/// The siblings of a cell under their context; and the types of its key, if it has several at once.
+/// Returns a cell's context and siblings, and the key's types if it has several.
 pub(crate) fn seen(found: &Found, key: &[u8], cell: &CellId, node: &Node) -> Reply {
     let is_other_type = cell.kind == CellKind::Value && found.kind.is_some_and(|kind| kind != CellKind::Value);
     let mut seen = match found.cell(cell) {
@@ -211,7 +211,7 @@ pub(crate) fn seen(found: &Found, key: &[u8], cell: &CellId, node: &Node) -> Rep
             Reply::Map(pairs) => {
                 pairs.push((Reply::copied(b"types"), Reply::array(types.into_iter().map(str::to_owned))))
             }
-            Reply::Error(why) => *why += &format!(": it was written as {} at once", types.join(" and ")),
+            Reply::Error(why) => *why += &format!(": it was written as {} concurrently", types.join(" and ")),
             _ => {}
         }
     }
@@ -242,9 +242,9 @@ fn siblings(live: &replica::Cell, cell: &CellId, node: &Node) -> Vec<Reply> {
 
 fn set(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
     match Setting::parse(arguments, node) {
-        // A value and how long it lives are one batch, where the key is.
+        // The value and its TTL must be one batch on the coordinator.
         Ok(Setting { expires: Some(_), .. }) => call(arguments, session, node),
-        // It decides by what is there, which others may have to be asked for.
+        // A conditional write may have to read from other owners first.
         Ok(Setting { write: Write::PutIfCurrent(..), .. } | Setting { if_present: true, .. }) => {
             call(arguments, session, node)
         }
@@ -253,12 +253,12 @@ fn set(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> St
     }
 }
 
-/// What DOT.SET is to write.
+/// The write that a `DOT.SET` asks for.
 struct Setting {
     cell: CellId,
     write: Write,
     expires: Option<(Deadline, usize)>,
-    /// Is it written only if the cell has a value?
+    /// `XX`: write only if the cell has a value.
     if_present: bool,
 }
 
@@ -274,13 +274,13 @@ impl Setting {
             Some(Lifetime::Stays) | None => None,
         };
         if expires.is_some() && cell.kind == CellKind::Field {
-            return Err(Reply::error("ERR a field does not end by itself: EXPIRE says how long its hash lives"));
+            return Err(Reply::error("ERR a field cannot have a TTL: use EXPIRE on its hash"));
         }
         let observed = Box::new(node.seals.unseal(arguments.get(2), arguments.get(1), &cell)?);
         let values: Vec<ByteString> = std::iter::once(ByteString::from(arguments.get(3))).chain(also).collect();
-        // Each of them keeps what its author had seen, until everybody has it.
+        // Each value keeps a copy of the context until every owner has it.
         if values.len().saturating_mul(observed.context.stretches().count()) > RUNS_AT_ONCE {
-            return Err(Reply::error("ERR so many values cannot replace what was written by so many: write one first"));
+            return Err(Reply::error("ERR too many values for a context of this size: write a single value first"));
         }
         let write = match if_current {
             true => Write::PutIfCurrent(cell.clone(), values, observed),
@@ -320,7 +320,7 @@ fn expire_written(
     keys.expire_only(key, &siblings.filter(|dot| written.own.context.contains(dot)).collect::<Vec<_>>(), at_ms)
 }
 
-/// For people at a prompt: replaces all siblings the coordinator sees with one value.
+/// Replaces all siblings that the coordinator sees with one value. Meant for interactive use.
 fn resolve(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) -> Done {
     let (key, how) = (arguments.get(1), arguments.word(2));
     match (how.as_str(), arguments.len()) {
@@ -389,8 +389,7 @@ fn types(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> 
     })
 }
 
-/// Of a key that was written as several types at once, removes what the coordinator sees of all but one; says how many
-/// cells that were.
+/// Keeps one type of a key that has several, and removes the coordinator's cells of the others. Returns their number.
 fn keep_type(key: &[u8], wanted: &str, keys: &mut Keys<'_, '_>) -> Done {
     let found = keys.read(key, &Read::All)?;
     let (types, mut cells) = (Vec::from_iter(found.kinds().map(type_name)), found.cells);
@@ -404,7 +403,7 @@ fn keep_type(key: &[u8], wanted: &str, keys: &mut Keys<'_, '_>) -> Done {
     cells.retain(|(id, cell)| id.kind.makes_key() && type_name(id.kind) != *kept && reading::is_present(&cell.live));
     if cells.iter().map(|(id, _)| REMOVAL_BYTES + key.len() + id.name.len()).sum::<usize>() > CELLS_TIMES_KEY_BYTES {
         let why = format!(
-            "ERR {} cells are too many to go at once: DEL the key, and write anew what is to stay",
+            "ERR {} cells are too many to remove at once: DEL the key, then write the data to keep again",
             cells.len()
         );
         return Err(Reply::error(why).into());
@@ -416,11 +415,11 @@ fn keep_type(key: &[u8], wanted: &str, keys: &mut Keys<'_, '_>) -> Done {
 }
 
 fn nothing_to_decide() -> Reply {
-    Reply::error("ERR no such key: there is nothing to decide")
+    Reply::error("ERR no such key: there is nothing to resolve")
 }
 
-/// Waits until the cell has something that the context has not seen, or nothing any more, and shows that as DOT.GET
-/// does; nil if the time is over.
+/// Waits until the cell has a sibling that the context does not cover, or is removed, then replies as `DOT.GET` does.
+/// Replies nil on timeout.
 fn poll(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
     let cell = match options(arguments, 4, node).and_then(Options::only_cell) {
         Ok(cell) => cell,
@@ -433,7 +432,7 @@ fn poll(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> S
     };
     let ms = parse_integer(arguments.get(3)).filter(|ms| (0..=86_400_000).contains(ms));
     let Some(ms) = ms else {
-        return Reply::error("ERR DOT.POLL waits for 0 (for ever) to 86400000 milliseconds").into();
+        return Reply::error("ERR DOT.POLL takes a timeout of 0 (no limit) to 86400000 milliseconds").into();
     };
     let deadline = (ms > 0).then(|| Instant::now() + Duration::from_millis(ms as u64));
     let asked = request(session, node, &key, Operation::Read(Read::Cells(either_member(&cell))));
@@ -460,7 +459,7 @@ fn poll(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> S
                 return Reply::Null;
             }
             let again = Instant::now() + AGAIN;
-            // Whoever is woken at the last moment looks once more.
+            // The loop reads once more, even after the timeout.
             let _ = timeout_at(deadline.map_or(again, |deadline| deadline.min(again)), waiting.changed()).await;
         }
     }))
@@ -480,7 +479,7 @@ fn del(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> St
     }
 }
 
-/// What a client has seen of a cell; its context says of which member it speaks, if it may be one of two.
+/// Unseals a client's context. For a member, the seal tells whether it belongs to a set or a sorted set.
 fn unseal_member(arguments: &Arguments<'_>, cell: CellId, node: &Node) -> Result<(CellId, Observed), Reply> {
     let unseal = |cell: CellId| {
         let observed = node.seals.unseal(arguments.get(2), arguments.get(1), &cell)?;
@@ -490,7 +489,7 @@ fn unseal_member(arguments: &Arguments<'_>, cell: CellId, node: &Node) -> Result
     unseal(cell).or_else(|refused| scored.and_then(|cell| unseal(cell).ok()).ok_or(refused))
 }
 
-/// Answers with the context of this write alone, never of siblings its author has not read.
+/// Writes a cell. The returned context covers only this write, never siblings that the client has not read.
 fn write_cell(key: &[u8], cell: CellId, write: Write, session: &Session, node: &Node) -> Step {
     if let Err(refused) = check_name(node, key) {
         return refused.into();

@@ -1,4 +1,4 @@
-//! DOT.COUNT and DOT.MAPREDUCE: every key of the cluster, each looked at where it is.
+//! `DOT.COUNT` and `DOT.MAPREDUCE`: coverage queries, which visit every key on one of its owners.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -25,7 +25,7 @@ pub(crate) static COMMANDS: &[Command] = &[
         &["readonly"],
         NO_KEYS,
         GROUP,
-        "Counts keys, all or those like a pattern, by type.",
+        "[MATCH p]: counts the keys of the cluster by type.",
         count,
     )
     .categories(&["dot", "keyspace", "read", "dangerous", "slow"]),
@@ -35,14 +35,14 @@ pub(crate) static COMMANDS: &[Command] = &[
         &["readonly", "noscript"],
         NO_KEYS,
         GROUP,
-        "Has a script map every key where it is, and another make one value of two.",
+        "map reduce [MATCH p]: runs a Lua script on every key, and combines the results with a second script.",
         map_reduce,
     )
     .with(Flags::READS_EVERY_KEY)
     .categories(&["dot", "keyspace", "read", "scripting", "dangerous", "slow"]),
 ];
 
-/// `[MATCH pattern]` from a place on.
+/// Parses `[MATCH pattern]` at position `at`.
 fn pattern(arguments: &Arguments<'_>, at: usize) -> Result<Option<ByteString>, Reply> {
     match arguments.len() - at {
         0 => Ok(None),
@@ -79,7 +79,7 @@ fn map_reduce(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>
     })
 }
 
-/// Others have their turn between its pages, and it ends with its client.
+/// Runs a job over all keys. Other clients are served between its pages, and it stops when its client disconnects.
 fn sweep(job: Job, session: &Session, node: &Arc<Node>, finish: impl FnOnce(&Sweep) -> Reply + 'static) -> Step {
     let (node, timeout_ms, coverage) = (Arc::clone(node), session.quorums.timeout_ms, session.coverage.clone());
     Step::Wait(Box::pin(async move {
@@ -88,7 +88,7 @@ fn sweep(job: Job, session: &Session, node: &Arc<Node>, finish: impl FnOnce(&Swe
             None => swept.await,
             Some(ms) => match timeout(Duration::from_millis(ms.into()), swept).await {
                 Ok(swept) => swept,
-                Err(_) => return Reply::error(format!("ERR not all keys were looked at within {ms} ms (TIMEOUT)")),
+                Err(_) => return Reply::error(format!("ERR not all keys were visited within {ms} ms (TIMEOUT)")),
             },
         };
         match swept {

@@ -1,4 +1,4 @@
-//! DOT.EXPLAIN: where a key lives, and where each of its owners stands.
+//! `DOT.EXPLAIN`: a key's partition and owners, and the state of each replica.
 
 use std::sync::Arc;
 
@@ -73,7 +73,7 @@ fn owner(node: NodeId, report: Option<&OwnerReport>, known: &Context, view: &Vie
     Reply::map(pairs)
 }
 
-/// Members and fields stand in it byte by byte, so that they can be asked for.
+/// Describes a cell. Member and field names are included verbatim, so that they can be used in commands.
 fn cell_name(id: &CellId) -> Vec<u8> {
     let text = match id.kind {
         CellKind::Member => return [b"member ", &id.name[..]].concat(),
@@ -88,10 +88,10 @@ fn cell_name(id: &CellId) -> Vec<u8> {
     text.into_bytes()
 }
 
-/// A context as people read it: `a.470123:1-7 a.470123:9 b..470123:3`, of which the last is all of `b` up to that
-/// event, whatever run it was of.
+/// Formats a context, as in `a.470123:1-7 a.470123:9 b..470123:3`. The last form covers all events of `b` up to that
+/// one, in every incarnation.
 fn ranges(context: &Context, view: &View) -> String {
-    // That all before a run is there is said without an event.
+    // Counter 0 is no event: it only marks that all earlier incarnations are covered.
     let stretches = context.stretches().filter(|(first, last)| last.counter > 0 || first != last);
     let stretches = stretches.map(|(first, last)| {
         let (node, run) = (view.name(last.actor.node), last.actor.incarnation.0);

@@ -45,7 +45,7 @@ pub(crate) static COMMANDS: &[Command] = &[
         &["readonly", IN_TURN],
         NO_KEYS,
         "dot",
-        "cursor [MATCH p] [COUNT n]: as SCAN, with the streams that have groups but no entries.",
+        "cursor [MATCH p] [COUNT n]: returns a page of keys like SCAN, including streams that have groups but no entries.",
         keys,
     )
     .categories(&["dot", "keyspace", "read", "dangerous", "slow"]),
@@ -55,7 +55,7 @@ pub(crate) static COMMANDS: &[Command] = &[
         READ,
         ONE_KEY,
         "dot",
-        "key [type name]: a page of the key's cells with all their siblings, after the cell named.",
+        "key [type name]: returns a page of the key's cells with all their siblings, starting after the named cell.",
         export,
     ),
     on_coordinator(
@@ -64,25 +64,25 @@ pub(crate) static COMMANDS: &[Command] = &[
         WRITE,
         ONE_KEY,
         "dot",
-        "key type name [value ..]: writes one cell as DOT.EXPORT gave it, whatever type the key shows.",
+        "key type name [value ..]: writes one cell returned by DOT.EXPORT, whatever the key's current type.",
         import,
     )
     .categories(&["dot", "keyspace", "write", "dangerous", "slow"]),
 ];
 
-/// The kind of cell that `DOT.EXPORT` calls by this name.
+/// Returns the kind of cell that has this name in `DOT.EXPORT`.
 pub(crate) fn kind_named(name: &[u8]) -> Option<CellKind> {
     KINDS.iter().find(|(_, known)| name.eq_ignore_ascii_case(known.as_bytes())).map(|(kind, _)| *kind)
 }
 
 fn kind_at(arguments: &Arguments<'_>, at: usize) -> Result<CellKind, Reply> {
-    let unknown = || Reply::error("ERR the type is one of string, set, hash, zset, list, stream, groups and ttls");
+    let unknown = || Reply::error("ERR the type must be one of string, set, hash, zset, list, stream, groups and ttls");
     kind_named(arguments.get(at)).ok_or_else(unknown)
 }
 
 pub(crate) fn keys(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
     if !node.peers.all_have(Capabilities::WHOLE_COPIES) {
-        return Reply::error("ERR a node of this cluster is of an earlier release without DOT.KEYS: upgrade it first")
+        return Reply::error("ERR a node of this cluster runs an earlier release without DOT.KEYS: upgrade it first")
             .into();
     }
     match Walk::parse(arguments, Listed::All, node) {
@@ -92,7 +92,8 @@ pub(crate) fn keys(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<
 }
 
 /// Replies with `more` (1 if cells may follow), `expires` (Unix time in ms, or nil) and `cells`: type, name, and the
-/// values with the winner last. If the parts of a key expire at different times, `expires` is nil and [`own_ttls`] is a cell.
+/// values with the winner last. If the parts of a key expire at different times, `expires` is nil and [`own_ttls`] is a
+/// cell.
 fn export(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) -> Done {
     let after = match arguments.len() {
         2 => None,
@@ -146,8 +147,8 @@ fn export(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) 
     ]))
 }
 
-/// The expiry times of a string's values, the winner last, and then that of the rest of the key; 0 for none. Nothing if one
-/// time does for all.
+/// Returns the expiry times of a string's values, the winner last, and then that of the rest of the key; 0 for none.
+/// Returns `None` if they are all equal.
 fn own_ttls(found: &Found) -> Option<Vec<Vec<u8>>> {
     let (ttls, string) = (Ttls::of(&found.cell(&CellId::deadline())?.live), &found.cell(&CellId::value())?.live);
     let of = |it: reading::Sibling<'_, _>| ttls.sibling_ms(string, it.dot);
@@ -170,14 +171,14 @@ fn import_ttls(key: &[u8], times: &[ByteString], keys: &mut Keys<'_, '_>) -> Don
     Ok(Reply::ok())
 }
 
-/// Has the key any notes?
+/// Returns whether the key has notes, which hold its consumer groups.
 fn has_notes(key: &[u8], keys: &Keys<'_, '_>) -> Result<bool, Refused> {
     let Some(name) = keys.outermost(key, CellKind::Note, Start::First)? else { return Ok(false) };
     let first = Read::Cells(vec![CellId { kind: CellKind::Note, name }]);
     Ok(keys.read(key, &first)?.of(CellKind::Note).next().is_some())
 }
 
-/// An element of a list is appended, whatever its name: positions contain dots.
+/// Writes one cell. A list element is appended, whatever its name, because positions contain dots.
 fn import(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) -> Done {
     let (key, kind, name) = (arguments.get(1), kind_at(arguments, 2)?, arguments.get(3));
     let mut values: Vec<ByteString> = arguments.skip(4).map(ByteString::from).collect();
@@ -190,7 +191,7 @@ fn import(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) 
         _ => true,
     };
     if values.is_empty() != (kind == CellKind::Member) || !values.iter().all(is_valid) {
-        return Err(Reply::error("ERR this is not a cell as DOT.EXPORT gives it").into());
+        return Err(Reply::error("ERR invalid cell: expected the format that DOT.EXPORT returns").into());
     }
     let name = match kind {
         CellKind::Item => {

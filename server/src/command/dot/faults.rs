@@ -1,4 +1,4 @@
-//! Faults between nodes, for demonstrations and tests.
+//! `DOT.FAULT`: injects network faults between nodes, for demos and tests.
 
 use std::sync::Arc;
 
@@ -18,7 +18,7 @@ pub(crate) static COMMANDS: &[Command] = &[on_connection(
     &["admin"],
     NO_KEYS,
     "dot",
-    "CUT node .. | HEAL | DELAY ms | DROP percent | LIST: demo and tests only.",
+    "CUT node .. | HEAL | DELAY ms | DROP percent | LIST: injects network faults, for demos and tests.",
     fault,
 )
 .subcommands(subcommands::DOT_FAULT)];

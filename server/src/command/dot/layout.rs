@@ -1,4 +1,4 @@
-//! DOT.LAYOUT: what each node bears and where it stands, staged, planned, shown, and only then committed.
+//! `DOT.LAYOUT`: shows the layout, and stages, plans and commits changes to zones, capacities and the replica count.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -25,7 +25,7 @@ pub(crate) static COMMANDS: &[Command] = &[on_connection(
     &["admin", IN_TURN],
     NO_KEYS,
     "dot",
-    "SHOW; STAGE node [ZONE z] [CAPACITY n] | STAGE node LEAVE | REMOVE | STAGE REPLICAS n; PLAN; COMMIT plan; REVERT.",
+    "SHOW; STAGE node [ZONE z] [CAPACITY n] | STAGE node LEAVE | REMOVE | STAGE REPLICAS n; PLAN; COMMIT plan; REVERT: shows or changes the cluster's layout.",
     run,
 )
 .subcommands(subcommands::DOT_LAYOUT)];
@@ -33,7 +33,7 @@ pub(crate) static COMMANDS: &[Command] = &[on_connection(
 const USAGE: &str = "ERR DOT.LAYOUT SHOW | STAGE node [ZONE z] [CAPACITY n] | STAGE node LEAVE | STAGE node REMOVE | \
                      STAGE REPLICAS n | PLAN | COMMIT plan | REVERT";
 
-/// How long a node has to say what a partition takes; later it is not known.
+/// The timeout for asking a partition's size. After it the size is reported as unknown.
 const WEIGHED_MS: u32 = 1_000;
 
 fn run(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
@@ -52,7 +52,7 @@ fn run(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> St
     reply.unwrap_or_else(|error| error).into()
 }
 
-/// Why, with the node called as people call it.
+/// Converts a refusal into a reply, with node names in place of ids.
 fn refused(why: &Refused, node: &Node) -> Reply {
     let text = why.to_string();
     Reply::error(match why {
@@ -63,7 +63,7 @@ fn refused(why: &Refused, node: &Node) -> Reply {
     })
 }
 
-/// What the node bears if nothing else is said: as staged, as committed, or what every node does.
+/// Returns a node's staged role, or else its committed one, or else the default.
 fn role_of(node: NodeId, staged: &[LayoutChange], view: &View) -> Role {
     let wanted = staged.iter().find_map(|change| match change {
         LayoutChange::Role(other, role) if *other == node => Some(role.clone()),
@@ -72,13 +72,13 @@ fn role_of(node: NodeId, staged: &[LayoutChange], view: &View) -> Role {
     wanted.or_else(|| view.members.decided().remove(&node)).unwrap_or_default()
 }
 
-/// Nobody is called so, or several are.
+/// Returns the error for a name that matches no node, or several.
 pub(crate) fn unknown_node(name: &str, view: &View) -> Reply {
     let of_that_name = view.members.current().filter(|(_, member)| member.name == name);
     let names: Vec<String> = of_that_name.map(|(id, _)| view.name(*id)).collect();
     Reply::error(match names.as_slice() {
         [] => format!("ERR no node is called '{name}'"),
-        several => format!("ERR several nodes are called '{name}': say {}", several.join(" or ")),
+        several => format!("ERR several nodes are called '{name}': use {}", several.join(" or ")),
     })
 }
 
@@ -104,7 +104,7 @@ fn stage(arguments: &Arguments<'_>, node: &Arc<Node>) -> Result<Reply, Reply> {
                     } else if arguments.is(at, "CAPACITY") && at + 1 < arguments.len() {
                         let capacity = parse_integer(value.as_bytes()).and_then(|n| u32::try_from(n).ok());
                         role.capacity = capacity.ok_or_else(|| {
-                            Reply::error(format!("ERR a capacity of '{value}': it has to be 1 to {MAX_CAPACITY}"))
+                            Reply::error(format!("ERR invalid capacity '{value}': it must be 1 to {MAX_CAPACITY}"))
                         })?;
                     } else {
                         return Err(Reply::error(USAGE));
@@ -121,12 +121,12 @@ fn stage(arguments: &Arguments<'_>, node: &Arc<Node>) -> Result<Reply, Reply> {
 
 fn commit(arguments: &Arguments<'_>, node: &Arc<Node>) -> Result<Reply, Reply> {
     let id = u64::from_str_radix(&arguments.text(2), 16);
-    let id = id.map_err(|_| Reply::error("ERR COMMIT takes the plan that DOT.LAYOUT PLAN has shown"))?;
+    let id = id.map_err(|_| Reply::error("ERR COMMIT takes the plan id that DOT.LAYOUT PLAN returned"))?;
     let mut outcome = Ok(());
     node.with_cluster(|cluster, now, out| outcome = cluster.commit(id, now, out));
     outcome.map_err(|why| refused(&why, node))?;
     node.keep_members();
-    tracing::info!("a client has committed the layout of plan {id:x}");
+    tracing::info!("a client committed layout plan {id:x}");
     Ok(Reply::ok())
 }
 
@@ -143,9 +143,9 @@ fn show(node: &Node) -> Reply {
     let members = &view.members;
     let layouts: Vec<(&replica::Dot, &Layout)> = members.layouts.iter().collect();
     let placement = match layouts.len() {
-        _ if members.layouts.are_automatic() => "automatic: every member bears the same",
+        _ if members.layouts.are_automatic() => "automatic: every member has the same capacity",
         1 => "committed",
-        _ => "several layouts were committed at once: all are honoured until one more is committed",
+        _ => "several layouts were committed concurrently: all apply until the next commit",
     };
     let described = layouts.iter().map(|(dot, layout)| {
         named([
@@ -201,7 +201,7 @@ fn wish(change: &LayoutChange, view: &View) -> String {
     }
 }
 
-/// What would be done, once the owners have said what the partitions that move take.
+/// Returns the plan for the staged changes, after asking for the sizes of the partitions that would move.
 fn plan(session: &Session, node: &Arc<Node>) -> Step {
     let (proposal, view) = node.cluster(|cluster| (cluster.propose(), Arc::clone(cluster.view())));
     let proposal = match proposal {
@@ -224,10 +224,10 @@ fn plan(session: &Session, node: &Arc<Node>) -> Step {
     })
 }
 
-/// What partitions take, where that is known.
+/// The known sizes of partitions, in bytes.
 type Weights = BTreeMap<PartitionId, u64>;
 
-/// What moves take together; nil if that is not known of one of them.
+/// Returns the total size of the moves, or nil if any size is unknown.
 fn weigh<'m>(moves: impl Iterator<Item = &'m Move>, weights: &Weights) -> Reply {
     let bytes = moves.map(|it| weights.get(&it.partition)).try_fold(0, |all, bytes| Some(all + bytes?));
     bytes.map_or(Reply::Null, |bytes: u64| Reply::Integer(i64::try_from(bytes).unwrap_or(i64::MAX)))
@@ -254,7 +254,7 @@ fn planned(proposal: &Proposal, view: &View, weights: &Weights) -> Reply {
             ("gives-bytes", bytes(&|it| it.from == Some(*id))),
         ])
     });
-    // Who does not answer is filled only when it is back.
+    // An unreachable node can only bootstrap once it is back.
     let silent = plan.load.keys().filter(|id| !view.alive.contains(id)).filter_map(|id| {
         let received = plan.moves.iter().filter(|it| it.to == *id).count();
         let name = view.name(*id);

@@ -1,8 +1,8 @@
-//! DOT.MODE: what a connection is shown of concurrency beside the plain replies of plain commands on strings.
+//! `DOT.MODE`: exposes siblings and contexts in the replies of ordinary string commands.
 //!
-//! `PUSH` tells the context and how many siblings there are before each reply, in a push frame, which clients of RESP3
-//! pass over or hand to whoever listens; `ATTR` says the same as an attribute, which some clients do not understand;
-//! `STRICT` refuses to read a string that has siblings.
+//! `PUSH` sends the context and the sibling count in a push frame before each reply; RESP3 clients ignore it or pass it
+//! to a listener. `ATTR` sends them as an attribute, which some clients cannot parse. `STRICT` refuses to read a string
+//! that has siblings.
 
 use std::sync::Arc;
 
@@ -40,8 +40,8 @@ pub(crate) fn mode(arguments: &Arguments<'_>, session: &mut Session, _: &Arc<Nod
     }
 }
 
-/// The keys whose strings a command tells something of, of a connection that reads none that have siblings; asked before it
-/// begins, for `EXEC` takes what was gathered.
+/// Returns the keys whose string values a command reveals, if the connection is in `STRICT` mode. Call it before the
+/// command starts, because `EXEC` takes the queued commands.
 pub(crate) fn strings_read(command: &Command, arguments: &Arguments<'_>, session: &Session) -> Vec<Vec<u8>> {
     if session.mode != Mode::Strict {
         return Vec::new();
@@ -50,11 +50,11 @@ pub(crate) fn strings_read(command: &Command, arguments: &Arguments<'_>, session
         let is_told = match command.name {
             _ if command.has(Flags::READS_STRING) => true,
             "SET" => (3..arguments.len()).any(|at| arguments.is(at, "GET")),
-            // Whatever it does with them.
+            // A script may read any of its keys.
             _ if command.group == "scripting" => true,
             _ => command.has(Flags::READ_ONLY) && ["string", "bitmap"].contains(&command.group),
         };
-        // What is wrong with its arguments the command says itself.
+        // The command itself reports bad arguments.
         let keys = if is_told { command.keys.of(arguments).unwrap_or_default() } else { Vec::new() };
         keys.into_iter().map(<[u8]>::to_vec).collect::<Vec<_>>()
     };
@@ -66,7 +66,7 @@ pub(crate) fn strings_read(command: &Command, arguments: &Arguments<'_>, session
     read_by(command, arguments).into_iter().chain(within).collect()
 }
 
-/// What the connection's mode makes of a command's step, and of the strings that it reads.
+/// Wraps a command's step in the reads that the connection's mode needs. `read` comes from [`strings_read`].
 pub(crate) fn around(
     step: Step,
     read: Vec<Vec<u8>>,
@@ -99,8 +99,8 @@ pub(crate) fn around(
         Mode::Push | Mode::Attr if tells_of_one(command, arguments) => {
             let (mode, key) = (session.mode, arguments.get(1).to_vec());
             let look = look(&key);
-            // A context must have nothing in it that its reader was not shown: who writes by it would replace that. So
-            // it is that of before a read, and of a write its own events.
+            // A context must not cover anything that the client has not seen, because a write with it would replace
+            // that. So a read gets the context from before it, and a write gets only its own events.
             if command.has(Flags::READ_ONLY) || (command.name == "GETEX" && arguments.len() == 2) {
                 return Step::ask_one(look, move |answer, node| {
                     let facts = seen(&answer, &key, node);
@@ -122,12 +122,12 @@ pub(crate) fn around(
     }
 }
 
-/// Is it about one string?
+/// Returns whether the command operates on a single string.
 fn tells_of_one(command: &Command, arguments: &Arguments<'_>) -> bool {
     command.keys == ONE_KEY && ["string", "bitmap"].contains(&command.group) && arguments.len() > 1
 }
 
-/// A reply with what is told beside it. What could not be looked at is not talked about: the reply stands.
+/// Adds the context and sibling count to a reply. If they could not be read, the reply is sent alone.
 fn beside(reply: Reply, mode: Mode, key: Vec<u8>, facts: Result<(Reply, usize), ()>) -> Step {
     let Ok((token, siblings)) = facts else { return reply.into() };
     let facts = [Reply::bulk(key), token, Reply::count(siblings)];
@@ -137,7 +137,7 @@ fn beside(reply: Reply, mode: Mode, key: Vec<u8>, facts: Result<(Reply, usize), 
             let push = std::iter::once(name).chain(facts).collect();
             Step::Replies(vec![Reply::Push(push), reply])
         }
-        // Clients lose track of an attribute before nothing.
+        // Clients mishandle an attribute before a null.
         _ if matches!(reply, Reply::Null | Reply::NullArray) => reply.into(),
         _ => {
             let attribute = vec![(name, Reply::Array(facts.into()))];
@@ -146,7 +146,7 @@ fn beside(reply: Reply, mode: Mode, key: Vec<u8>, facts: Result<(Reply, usize), 
     }
 }
 
-/// Leaves of a string only what these events have written.
+/// Keeps only the siblings that these events wrote.
 fn keep_only(answer: &mut Answer, own: &Context) {
     let Answer::Found(found) = answer else { return };
     for (_, state) in &mut found.cells {
@@ -155,7 +155,7 @@ fn keep_only(answer: &mut Answer, own: &Context) {
     }
 }
 
-/// The context of a string, and how many siblings it has.
+/// Returns a string's sealed context and its number of siblings.
 pub(crate) fn seen(answer: &Answer, key: &[u8], node: &Node) -> Result<(Reply, usize), ()> {
     let Answer::Found(found) = answer else { return Err(()) };
     let Some(state) = found.cell(&CellId::value()) else { return Ok((Reply::Null, 0)) };

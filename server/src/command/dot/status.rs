@@ -1,4 +1,4 @@
-//! DOT.STATUS: how this node and its cluster stand, for people, in one reply.
+//! `DOT.STATUS`: a readable summary of this node and its cluster.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -21,7 +21,7 @@ pub(crate) static COMMANDS: &[Command] = &[on_connection(
     &["readonly", "admin", IN_TURN],
     NO_KEYS,
     "dot",
-    "How this node stands: health, members, layout, partitions, what it and others lack, merges, disk.",
+    "Returns this node's health, members, layout, partitions, replication lag, merges and disk state.",
     status,
 )];
 
@@ -37,7 +37,7 @@ fn number(number: u64) -> Reply {
     Reply::Integer(i64::try_from(number).unwrap_or(i64::MAX))
 }
 
-/// What is known here is said, whoever is away: keys are counted by others, and nil if those do not answer.
+/// Replies even if peers are unreachable. Key counts that depend on them are then nil.
 fn status(_: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
     let mut requests = everywhere(session, node, &Operation::Entropy);
     let partitions = requests.len();
@@ -49,17 +49,17 @@ fn status(_: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
     })
 }
 
-/// How many keys there are in these partitions, if all of them could be counted.
+/// Sums the key counts of partitions, or returns nil if any is missing.
 fn keys_in(counts: impl Iterator<Item = Option<u64>>) -> Reply {
     counts.sum::<Option<u64>>().map_or(Reply::Null, number)
 }
 
-/// So many of something, in words.
+/// Formats a count with its singular or plural phrase.
 fn some(count: usize, one: &str, several: &str) -> String {
     if count == 1 { one.to_owned() } else { format!("{count} {several}") }
 }
 
-/// How many partitions of this node are in which state, and of how many too few owners answer.
+/// Counts of this node's partitions by state, and of all partitions without a reachable majority.
 struct Partitions {
     serving: usize,
     filling: usize,
@@ -114,39 +114,36 @@ fn describe(node: &Node, counts: &[Option<u64>], lacks: &BTreeMap<NodeId, Lack>)
     ])
 }
 
-/// The worst of it, in a sentence.
+/// Describes the most severe problem in one sentence.
 fn health(node: &Node, own: &Partitions, (silent, behind): (usize, usize)) -> String {
     match () {
-        () if node.drain.has_begun() => "ending: what is under way is answered".to_owned(),
+        () if node.drain.has_begun() => "ending: shutting down after the commands in flight".to_owned(),
         () if own.without_majority > 0 => {
-            format!("bad: of {} partitions too few owners answer for a quorum", own.without_majority)
+            format!("bad: {} partitions have too few reachable owners for a quorum", own.without_majority)
         }
         () if node.disk.has_met_damage() => {
-            "bad: records of this node are damaged: they are mended at its next start".to_owned()
+            "bad: this node has damaged records: it repairs them at its next start".to_owned()
         }
         () if node.is_busy() => {
-            "bad: more waits for the disk than may (backlog-bytes), and writes are refused".to_owned()
+            "bad: the disk backlog is over its limit (backlog-bytes), and writes are refused".to_owned()
         }
         () if silent > 0 => {
             let silent = some(silent, "one member does not answer", "members do not answer");
-            format!("fair: {silent}, but of every partition a majority does")
+            format!("fair: {silent}, but a majority of every partition's owners does")
         }
         () if own.filling > 0 => {
-            format!("fair: {}", some(own.filling, "one partition is being filled", "partitions are being filled"))
+            format!("fair: {}", some(own.filling, "one partition is bootstrapping", "partitions are bootstrapping"))
         }
         () if behind > 0 => {
-            let behind = some(
-                behind,
-                "one member catches up with what it has missed",
-                "members catch up with what they have missed",
-            );
+            let behind =
+                some(behind, "one member is catching up on missed writes", "members are catching up on missed writes");
             format!("fair: {behind}")
         }
         () => "good".to_owned(),
     }
 }
 
-/// How far it is.
+/// Describes the progress of the scrub.
 fn scrub(node: &Node) -> Reply {
     let read = node.scrubs.partitions_read();
     named([

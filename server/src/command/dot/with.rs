@@ -1,4 +1,4 @@
-//! Under which conditions commands are carried out: with how many nodes, and with nothing older than what was seen.
+//! `DOT.WITH` and `DOT.SESSION`: quorums and receipts for a command, and causal sessions.
 
 use std::sync::Arc;
 
@@ -20,7 +20,7 @@ pub(crate) static COMMANDS: &[Command] = &[
         &["movablekeys", "noscript"],
         KeySpec::Inner,
         "dot",
-        "[R n] [W n] [PR n] [PW n] [DW n] [STRICT|SLOPPY] [MONOTONIC] [TIMEOUT ms] [RECEIPT] command ..: with so many nodes; without a command, for this connection.",
+        "[R n] [W n] [PR n] [PW n] [DW n] [STRICT|SLOPPY] [MONOTONIC] [TIMEOUT ms] [RECEIPT] command ..: runs a command with these quorums; without a command, sets them for this connection.",
         with,
     ),
     on_connection(
@@ -29,7 +29,7 @@ pub(crate) static COMMANDS: &[Command] = &[
         &["fast", IN_TURN],
         NO_KEYS,
         "dot",
-        "[token | OFF]: from now on nothing older is answered than this connection, or whoever gave it the token, has seen.",
+        "[token | OFF]: starts, resumes or ends a causal session, whose replies are never older than what it has seen.",
         keep_session,
     ),
 ];
@@ -41,7 +41,7 @@ pub(crate) fn with(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<
     };
     if inner >= arguments.len() {
         if receipt {
-            return Reply::error("ERR RECEIPT is of one command: DOT.WITH RECEIPT command ..").into();
+            return Reply::error("ERR RECEIPT applies to a single command: DOT.WITH RECEIPT command ..").into();
         }
         session.quorums = quorums.or(session.quorums);
         return Reply::ok().into();
@@ -61,7 +61,7 @@ pub(crate) fn with(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<
     }
 }
 
-/// The session is of the connection; its text lets another one go on with it.
+/// Starts, resumes or ends the connection's session. The returned token lets another connection continue it.
 fn keep_session(arguments: &Arguments<'_>, session: &mut Session, _: &Arc<Node>) -> Step {
     if arguments.len() > 2 {
         return Reply::wrong_number_of_arguments("dot.session").into();
@@ -84,7 +84,7 @@ fn keep_session(arguments: &Arguments<'_>, session: &mut Session, _: &Arc<Node>)
     }
 }
 
-/// Who has taken part in the requests of one command so far.
+/// The receipts of one command's requests so far.
 struct Receipts {
     of_keys: Vec<Receipt>,
     coverage: Coverage,
@@ -92,8 +92,8 @@ struct Receipts {
 }
 
 impl Receipts {
-    /// The same step, with a second reply that says who took part in each request that was made on the way - but for those
-    /// of a blocking command, while it waits.
+    /// Wraps a step so that its reply includes a receipt for each request. Requests that a blocking command makes while
+    /// it waits are left out.
     fn beside(mut self, step: Step) -> Step {
         match step {
             Step::Ask(requests, finish) => {
@@ -102,7 +102,7 @@ impl Receipts {
                     let before = self.of_keys.len();
                     answers.iter().for_each(|answer| self.note(answer));
                     let next = finish(answers, node);
-                    // Who was asked only so that a write could be decided has no part in it.
+                    // Drop the receipts of reads that only prepared a conditional write.
                     if only_looks && matches!(next, Step::Ask(..)) {
                         self.of_keys.truncate(before);
                     }
@@ -122,7 +122,7 @@ impl Receipts {
         }
     }
 
-    /// An error stays one, without them: clients would take it for success.
+    /// Pairs the reply with the receipts. An error is returned alone, because clients would take an array for success.
     fn behind(self, reply: Reply) -> Reply {
         if matches!(reply, Reply::Error(_)) {
             return reply;

@@ -1,4 +1,4 @@
-//! FUNCTION and FCALL: libraries of functions that every node knows.
+//! `FUNCTION` and `FCALL`: libraries of Lua functions, replicated to every node.
 
 use std::sync::Arc;
 
@@ -22,11 +22,11 @@ use crate::resp::Reply;
 const FCALL: &[&str] = &["write", "denyoom", "noscript"];
 
 pub(in crate::command) static COMMANDS: &[Command] = &[
-    on_connection("FCALL", -3, FCALL, KEYS, GROUP, "Calls a function of a library where its keys are.", fcall)
+    on_connection("FCALL", -3, FCALL, KEYS, GROUP, "Calls a library function on its keys' coordinator.", fcall)
         .and_on_coordinator(unknown)
         .access(KeyAccess::All(Access::BOTH))
         .categories(&["scripting", "slow"]),
-    on_connection("FCALL_RO", -3, FCALL, KEYS, GROUP, "As FCALL; the function may write nothing.", fcall)
+    on_connection("FCALL_RO", -3, FCALL, KEYS, GROUP, "Calls a read-only library function.", fcall)
         .and_on_coordinator(unknown)
         .access(KeyAccess::All(Access::READ))
         .categories(&["scripting", "slow"]),
@@ -36,7 +36,7 @@ pub(in crate::command) static COMMANDS: &[Command] = &[
         &["noscript"],
         NO_KEYS,
         GROUP,
-        "LOAD [REPLACE] code, DELETE, FLUSH, LIST [LIBRARYNAME pattern] [WITHCODE], STATS: libraries of functions.",
+        "Manages function libraries: LOAD [REPLACE] code, DELETE, FLUSH, LIST [LIBRARYNAME pattern] [WITHCODE], STATS.",
         function,
     )
     .subcommands(subcommands::FUNCTION),
@@ -46,19 +46,19 @@ fn not_found() -> Reply {
     Reply::error("ERR Function not found")
 }
 
-/// The library of a function, and the function.
+/// Finds a function, and the index of its library.
 fn find(libraries: &[Library], name: &[u8]) -> Option<(usize, Function)> {
     let functions = |library: &Library| library.functions.iter().find(|it| it.name.as_bytes() == name).cloned();
     libraries.iter().enumerate().find_map(|(at, library)| Some((at, functions(library)?)))
 }
 
-/// How long the library of a function is.
+/// Returns the length of the source of a function's library.
 pub(super) fn library_bytes(function: &[u8], node: &Node) -> usize {
     let libraries = node.functions.all();
     find(&libraries, function).map_or(0, |(at, _)| libraries[at].code.0.len())
 }
 
-/// Makes an `EVAL` of a call, if there is such a function.
+/// Rewrites an `FCALL` as an `EVAL`, if the function exists.
 pub(super) fn bring_library(command: &mut [ByteString], node: &Node) {
     if let [name, function, ..] = command
         && ["FCALL", "FCALL_RO"].iter().any(|known| name.0.eq_ignore_ascii_case(known.as_bytes()))
@@ -84,7 +84,7 @@ fn fcall(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> 
     call_script(&Arguments::kept(&list), session, node)
 }
 
-/// Whoever sends a call on knows the function.
+/// An `FCALL` reaches the coordinator unchanged only if the client's node did not know the function.
 fn unknown(_: &Arguments<'_>, _: &mut Keys<'_, '_>, _: &Arc<Node>) -> Done {
     Err(not_found().into())
 }
@@ -102,9 +102,9 @@ fn function(arguments: &Arguments<'_>, _: &mut Session, node: &Arc<Node>) -> Ste
         ("LIST", _) => list(arguments, node),
         ("STATS", 2) => Ok(stats(node)),
         ("KILL", 2) => Err(Reply::error("NOTBUSY No scripts in execution right now.")),
-        ("DUMP" | "RESTORE", _) => {
-            Err(Reply::error("ERR libraries are texts here: FUNCTION LIST WITHCODE has them, FUNCTION LOAD takes them"))
-        }
+        ("DUMP" | "RESTORE", _) => Err(Reply::error(
+            "ERR FUNCTION DUMP and RESTORE are not supported: copy libraries with FUNCTION LIST WITHCODE and FUNCTION LOAD",
+        )),
         ("LOAD" | "DELETE" | "STATS" | "KILL", _) => {
             Err(Reply::wrong_number_of_arguments(&format!("function|{}", sub.to_ascii_lowercase())))
         }
@@ -113,7 +113,7 @@ fn function(arguments: &Arguments<'_>, _: &mut Session, node: &Arc<Node>) -> Ste
     reply.unwrap_or_else(|refused| refused).into()
 }
 
-/// The name that the first line gives.
+/// Parses the library's name from its first line.
 fn library_name(code: &[u8]) -> Result<String, Reply> {
     if !code.starts_with(b"#!") {
         return Err(Reply::error("ERR Missing library metadata"));
@@ -158,11 +158,11 @@ fn load(code: &[u8], replaces: bool, node: &Arc<Node>) -> Result<Reply, Reply> {
     Ok(Reply::bulk(library.name))
 }
 
-/// It is on this node's disk when this returns, and on its way to every node that answers.
+/// Sets or removes a library. On return the change is on this node's disk, and on its way to every reachable node.
 fn decide(library: &str, value: Option<&[u8]>, node: &Arc<Node>) -> Result<(), Reply> {
     let mut outcome = Ok(());
     node.with_cluster(|cluster, _, out| outcome = cluster.decide(&name_of(library), value, out));
-    outcome.map_err(|why| Reply::error(format!("ERR the library cannot be kept: {why}")))?;
+    outcome.map_err(|why| Reply::error(format!("ERR cannot store the library: {why}")))?;
     node.keep_decisions();
     Ok(())
 }

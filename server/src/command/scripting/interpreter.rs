@@ -1,4 +1,4 @@
-//! The interpreter: what a script may use, how long it may take, and what becomes of its errors.
+//! The Lua interpreter: its sandbox, the `redis` table, and the conversion of script errors into replies.
 
 use std::cell::RefCell;
 use std::fmt;
@@ -26,13 +26,13 @@ use crate::node::Node;
 use crate::request::arguments::Arguments;
 use crate::resp::{DoubleText, Protocol, Reply};
 
-/// How many Lua's own `unpack` has room for, here as in Redis.
+/// The stack limit of Lua's own `unpack`, as in Redis.
 const STACK_SLOTS: i64 = 8_000;
-/// How many arguments a function of the server takes, for the same reason.
+/// The maximum number of arguments to a function written in Rust. Each takes a stack slot.
 const ARGUMENTS: i64 = 6_000;
-/// How many functions a library has: each takes such a slot as well.
+/// The maximum number of functions in a library. Each takes a stack slot.
 const FUNCTIONS: usize = 1_000;
-/// What every script starts with.
+/// Lua code that sets up every interpreter.
 const PRELUDE: &str = include_str!("prelude.lua");
 
 thread_local! {
@@ -40,11 +40,11 @@ thread_local! {
     static LUA: RefCell<Option<Lua>> = const { RefCell::new(None) };
 }
 
-/// The first line of a script that begins with `#!lua`, and the rest.
+/// Splits a script into its `#!lua` line, if any, and the rest.
 pub(super) fn header(source: &[u8]) -> Result<(String, &[u8]), Reply> {
     let Some(rest) = source.strip_prefix(b"#!") else { return Ok((String::new(), source)) };
     let end = rest.iter().position(|byte| *byte == b'\n').unwrap_or(rest.len());
-    // Its end stays: so lines keep their numbers.
+    // Keep the newline, so that line numbers stay the same.
     let (line, rest) = rest.split_at(end);
     let line = String::from_utf8_lossy(line).into_owned();
     match line.split_whitespace().next() {
@@ -55,10 +55,10 @@ pub(super) fn header(source: &[u8]) -> Result<(String, &[u8]), Reply> {
     }
 }
 
-/// Is it a script?
+/// Checks that a script compiles.
 ///
 /// # Errors
-/// What is wrong with it.
+/// The reply for a bad header or a syntax error.
 pub(super) fn check_source(source: &[u8]) -> Result<(), Reply> {
     header(source)?;
     let compiled = interpreter().and_then(|lua| compile(&lua, source, "@user_script").map(drop));
@@ -66,32 +66,32 @@ pub(super) fn check_source(source: &[u8]) -> Result<(), Reply> {
     compiled.map_err(|why| Reply::error(error_text(&why, &script)))
 }
 
-/// A script.
+/// A script to run, with its restrictions.
 pub(crate) struct Script<'a> {
-    /// Its text.
+    /// The Lua source.
     pub(crate) source: &'a [u8],
-    /// On whose behalf, where that one may not do everything.
+    /// The user whose permissions apply, if restricted.
     pub(crate) asker: Option<&'a Arc<User>>,
-    /// What it may call.
+    /// The commands that it may call.
     pub(crate) reach: Reach,
-    /// Which function of it is called, if it is a library.
+    /// The function to call, if the source is a library.
     pub(crate) function: Option<&'a str>,
-    /// How long it may take.
+    /// The time limit.
     pub(crate) limit: Duration,
 }
 
-/// What a script may call.
+/// The commands that a script may call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Reach {
     /// Commands with keys.
     Keys,
-    /// Others as well, like PUBLISH.
+    /// Keyless commands too, such as `PUBLISH`.
     Anything,
-    /// Those that write nothing.
+    /// Commands that neither write nor publish.
     Reading,
 }
 
-/// Carries a script out on this thread, with the keys that are here, if it has to do with any.
+/// Runs a script on this thread, against the local keys if it is given any.
 ///
 /// # Errors
 /// The script was stopped at a limit, or the store failed: the caller must roll the whole call back. An error that the
@@ -105,7 +105,7 @@ pub(crate) fn execute_script(
     let lua = LUA.with(|lua| lua.take());
     let lua = match lua.map_or_else(interpreter, Ok) {
         Ok(lua) => lua,
-        Err(why) => return Ok(Reply::error(format!("ERR no interpreter: {why}"))),
+        Err(why) => return Ok(Reply::error(format!("ERR cannot create a Lua interpreter: {why}"))),
     };
     let mut failed = None;
     let said = run(&lua, script, words, keys, node, &mut failed);
@@ -118,7 +118,7 @@ pub(crate) fn execute_script(
         return Err(Failure::Application(error_text(&mlua::Error::runtime(why), script).into()));
     }
     match said {
-        // One that has failed may be full, or worse: the next script gets another.
+        // After a failure the interpreter may be full or inconsistent, so the next script gets a new one.
         Err(why) => Ok(Reply::error(error_text(&why, script))),
         Ok(said) => {
             if lua.used_memory() > MEMORY_BYTES / 8 {
@@ -130,8 +130,8 @@ pub(crate) fn execute_script(
     }
 }
 
-/// What scripts have no business with: other code, other environments, coroutines (which the clock would not see), the
-/// collector.
+/// Globals that are removed: loading code, other environments, the collector, and coroutines (which would escape the
+/// time limit).
 const FORBIDDEN: &[&str] = &[
     "dofile",
     "loadfile",
@@ -148,7 +148,7 @@ const FORBIDDEN: &[&str] = &[
     "gcinfo",
 ];
 
-/// With what does no harm: no files, no processes, no loading of other code.
+/// Creates a sandboxed interpreter: no files, no processes, and no loading of other code.
 fn interpreter() -> mlua::Result<Lua> {
     let lua = Lua::new_with(StdLib::TABLE | StdLib::STRING | StdLib::MATH, LuaOptions::new().catch_rust_panics(false))?;
     lua.set_memory_limit(MEMORY_BYTES)?;
@@ -165,11 +165,11 @@ fn interpreter() -> mlua::Result<Lua> {
     let flatten = lua.create_function(|_, (list, from, to): (Table, Option<f64>, Option<f64>)| {
         let (from, to) = (from.unwrap_or(1.0) as i64, to.map_or(list.raw_len() as i64, |to| to as i64));
         if to.saturating_sub(from) >= STACK_SLOTS {
-            return Err(mlua::Error::runtime(format!("too many results to unpack: fewer than {STACK_SLOTS} are")));
+            return Err(mlua::Error::runtime(format!("too many results to unpack: the limit is {STACK_SLOTS}")));
         }
         Ok((from, to))
     })?;
-    // The interpreter's own goes byte by byte.
+    // Lua's own `string.rep` copies byte by byte.
     let rep = lua.create_function(|lua, (text, count): (mlua::String, f64)| {
         let (text, count) = (text.as_bytes(), count.max(0.0));
         limits::check_size(lua, (count as usize).saturating_mul(text.len()))?;
@@ -180,7 +180,7 @@ fn interpreter() -> mlua::Result<Lua> {
     let text_of = lua.create_function(|lua, why: Value| match why {
         Value::Error(why) if is_memory_error(&why) => Err(limits::stop(lua, Stop::Memory)),
         Value::Error(why) => Ok(plain(&why)),
-        _ => Ok("an error that is no text".to_owned()),
+        _ => Ok("an error value that is not a string".to_owned()),
     })?;
     let given = (check, seek, expand, flatten, rep, text_of, out_of_memory, ARGUMENTS);
     let (call, run, few, listed): (mlua::Function, mlua::Function, mlua::Function, mlua::Function) =
@@ -196,8 +196,8 @@ fn interpreter() -> mlua::Result<Lua> {
     Ok(lua)
 }
 
-/// Looks for a pattern: `text, pattern, from, has_anchors, is_plain`; the last only for `find`, to which a pattern without
-/// special characters is plain, too.
+/// Searches for a pattern, given `text, pattern, from, has_anchors, is_plain`. Only `find` passes `is_plain`; for it, a
+/// pattern without special characters is plain too.
 fn seek(
     lua: &Lua,
     (text, pattern, from, has_anchors, is_plain): (mlua::String, mlua::String, Option<f64>, bool, Option<bool>),
@@ -208,7 +208,7 @@ fn seek(
         from => usize::try_from(from - 1).unwrap_or(0),
     };
     if from > text.len() && !has_anchors {
-        // Whoever goes through all matches has had the last.
+        // An iteration over all matches has passed the end.
         return Ok(Variadic::from_iter([Value::Nil]));
     }
     let from = from.min(text.len());
@@ -266,7 +266,7 @@ fn run(
             return Ok(Reply::error("ERR This Redis command is not allowed from script"));
         }
         if *reach == Reach::Keys && command.keys == NO_KEYS {
-            return Ok(Reply::error("ERR this script looks at its key, and calls nothing that has none"));
+            return Ok(Reply::error("ERR a map or reduce script cannot call commands that have no key"));
         }
         if *reach == Reach::Reading && command.changes_something() {
             return Ok(Reply::error("ERR Write commands are not allowed from read-only scripts."));
@@ -280,7 +280,7 @@ fn run(
         }
         let mut keys = keys.borrow_mut();
         let Some(keys) = keys.as_deref_mut() else {
-            return Err(mlua::Error::runtime("there are no keys here: this script only makes one value of two"));
+            return Err(mlua::Error::runtime("a reduce script cannot call commands"));
         };
         // The reply moves into the interpreter, whose own limit counts it from then on.
         let held_bytes = keys.charged_bytes();
@@ -311,7 +311,7 @@ fn run(
     })
 }
 
-/// A function of a library, as a script without arguments.
+/// Wraps a library's function as a script without arguments.
 fn bound(lua: &Lua, source: &[u8], environment: &Table, name: &str) -> mlua::Result<mlua::Function> {
     let given = ["KEYS", "ARGV"].map(|list| environment.raw_get::<Value>(list));
     let [keys, others] = given;
@@ -323,7 +323,7 @@ fn bound(lua: &Lua, source: &[u8], environment: &Table, name: &str) -> mlua::Res
     bind.set_name("=(server)").call((callback, keys?, others?))
 }
 
-/// Carries out the text of a library: what it calls its functions.
+/// Runs a library's source, and returns the functions that it registers.
 fn register(lua: &Lua, source: &[u8], environment: &Table) -> mlua::Result<Registered> {
     let redis: Table = environment.raw_get("redis")?;
     let registered = Rc::new(RefCell::new(Registered::new()));
@@ -335,7 +335,7 @@ fn register(lua: &Lua, source: &[u8], environment: &Table) -> mlua::Result<Regis
             return Err(mlua::Error::runtime("Function already exists in the library"));
         }
         if known.len() >= FUNCTIONS {
-            return Err(mlua::Error::runtime(format!("a library has up to {FUNCTIONS} functions")));
+            return Err(mlua::Error::runtime(format!("a library can have at most {FUNCTIONS} functions")));
         }
         known.push((function, callback));
         Ok(())
@@ -349,7 +349,7 @@ fn register(lua: &Lua, source: &[u8], environment: &Table) -> mlua::Result<Regis
     Ok(registered.take())
 }
 
-/// What a library has registered, with what is called.
+/// The functions that a library has registered, with their callbacks.
 type Registered = Vec<(Function, mlua::Function)>;
 
 /// `register_function(name, callback)`, or a table with `function_name`, `callback`, `description` and `flags`.
@@ -398,18 +398,18 @@ fn described(given: &[Value]) -> Result<(Function, mlua::Function), String> {
     Ok((Function { name, description, flags }, callback))
 }
 
-/// What a function may say of itself.
+/// The flags that a function may declare.
 const FLAGS: &[&str] = &["no-writes", "allow-oom", "allow-stale", "no-cluster", "allow-cross-slot-keys"];
 
-/// Is it letters, digits and underscores?
+/// Returns whether a name is not empty and has only letters, digits and underscores.
 pub(super) fn is_plain_name(name: &str) -> bool {
     !name.is_empty() && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_')
 }
 
-/// What a library says of its functions, in the order of their names.
+/// Returns the functions that a library registers, sorted by name.
 ///
 /// # Errors
-/// What is wrong with it.
+/// The library does not compile, fails while it loads, or registers no function.
 pub(super) fn functions_of(source: &[u8], limit: Duration) -> Result<Vec<Function>, Reply> {
     let registered = interpreter().and_then(|lua| {
         limits::begin(&lua, limit)?;
@@ -429,17 +429,17 @@ pub(super) fn functions_of(source: &[u8], limit: Duration) -> Result<Vec<Functio
     }
 }
 
-/// Text only: compiled code could do anything.
+/// Compiles source text only, because bytecode could escape the sandbox.
 fn compile(lua: &Lua, source: &[u8], name: &str) -> mlua::Result<mlua::Function> {
-    // What is wrong with a header was said before.
+    // A bad header was already reported.
     let source = header(source).map_or(source, |(_, rest)| rest);
     lua.load(source).set_mode(mlua::ChunkMode::Text).set_name(name).into_function()
 }
 
-/// `KEYS`, `ARGV`, `redis`, and whatever is safe; nothing of it outlives the script.
+/// Builds a script's own environment: `KEYS`, `ARGV`, `redis` and copies of the safe globals.
 fn environment(lua: &Lua, named: &[&[u8]], others: &[&[u8]]) -> mlua::Result<Table> {
     let (environment, redis, guard) = (lua.create_table()?, lua.create_table()?, lua.create_table()?);
-    // One by one: what is held on this side takes a slot of the interpreter each.
+    // Insert one by one: each value that Rust holds takes a stack slot.
     let list = |words: &[&[u8]]| -> mlua::Result<Table> {
         let table = lua.create_table_with_capacity(words.len(), 0)?;
         for (place, word) in words.iter().enumerate() {
@@ -449,7 +449,7 @@ fn environment(lua: &Lua, named: &[&[u8]], others: &[&[u8]]) -> mlua::Result<Tab
     };
     environment.raw_set("KEYS", list(named)?)?;
     environment.raw_set("ARGV", list(others)?)?;
-    // One word alone is no code.
+    // A single word is a message without an error code.
     let refusal = |lua: &Lua, text: mlua::String| {
         let (table, text) = (lua.create_table()?, text.as_bytes());
         let text = text.strip_prefix(b"-").unwrap_or(&text);
@@ -468,7 +468,7 @@ fn environment(lua: &Lua, named: &[&[u8]], others: &[&[u8]]) -> mlua::Result<Tab
     redis.raw_set("log", lua.create_function(|_, (_, _): (Value, Value)| Ok(()))?)?;
     redis.raw_set("REDIS_VERSION", REDIS_VERSION)?;
     redis.raw_set("REDIS_VERSION_NUM", REDIS_VERSION_NUMBER)?;
-    // What is written is replicated, whatever a script chooses.
+    // Writes are always replicated, whatever the script sets.
     redis.raw_set("set_repl", lua.create_function(|_, _: Value| Ok(()))?)?;
     for (name, which) in [("REPL_NONE", 0), ("REPL_AOF", 1), ("REPL_SLAVE", 2), ("REPL_REPLICA", 2), ("REPL_ALL", 3)] {
         redis.raw_set(name, which)?;
@@ -496,7 +496,7 @@ fn environment(lua: &Lua, named: &[&[u8]], others: &[&[u8]]) -> mlua::Result<Tab
     let globals = lua.globals();
     for pair in globals.pairs::<Value, Value>() {
         let (name, value) = pair?;
-        // Tables are copied, that no script changes what the next one finds.
+        // Copy tables, so that a script cannot affect the next one.
         let value = match value {
             Value::Table(table) if name.as_string().is_some_and(|name| name != "_G") => {
                 let copy = lua.create_table()?;
@@ -526,7 +526,7 @@ fn environment(lua: &Lua, named: &[&[u8]], others: &[&[u8]]) -> mlua::Result<Tab
     Ok(environment)
 }
 
-/// Did the interpreter fail to allocate?
+/// Returns whether the interpreter failed to allocate.
 fn is_memory_error(why: &mlua::Error) -> bool {
     match why {
         mlua::Error::CallbackError { cause, .. } => is_memory_error(cause),
@@ -539,18 +539,18 @@ fn message(why: &mlua::Error) -> String {
         mlua::Error::RuntimeError(text) => text.lines().next().unwrap_or_default().to_owned(),
         mlua::Error::CallbackError { cause, .. } => message(cause),
         mlua::Error::ExternalError(why) => why.to_string(),
-        mlua::Error::MemoryError(_) => format!("not enough memory: a script may take {MEMORY_BYTES} bytes"),
+        mlua::Error::MemoryError(_) => format!("not enough memory: a script may use {MEMORY_BYTES} bytes"),
         other => other.to_string().lines().next().unwrap_or_default().to_owned(),
     }
 }
 
-/// The same as a script that catches it has it.
+/// Returns an error's message as a script that catches it sees it.
 fn plain(why: &mlua::Error) -> String {
     let text = message(why);
     text.strip_prefix("runtime error: ").unwrap_or(&text).to_owned()
 }
 
-/// What a script has raised, beginning with a code: its own, if it has given a table.
+/// An error that a script raised. It starts with an error code: the script's own, if it raised a table.
 #[derive(Debug)]
 struct Raised(String);
 
@@ -562,7 +562,7 @@ impl fmt::Display for Raised {
     }
 }
 
-/// What a client is told of a script that failed: the error of the command that failed, if it was one.
+/// Returns the error reply for a failed script. If a command failed, it starts with that command's error.
 fn error_text(why: &mlua::Error, Script { source, function, .. }: &Script<'_>) -> String {
     if let mlua::Error::SyntaxError { message, .. } = why {
         return format!("ERR Error compiling script (new function): {}", message.lines().next().unwrap_or_default());
@@ -575,7 +575,8 @@ fn error_text(why: &mlua::Error, Script { source, function, .. }: &Script<'_>) -
     format!("{text} script: {name}, on @user_{kind}:{line}.")
 }
 
-/// The arguments that a script gives a command. It may name one long text thousands of times.
+/// Converts the arguments that a script passes to a command. Their total size is checked, because a script can pass one
+/// long string thousands of times.
 fn arguments(lua: &Lua, list: &Table, count: usize) -> mlua::Result<Vec<ByteString>> {
     let mut bytes = 0;
     let each = (1..=count).map(|at| {

@@ -23,11 +23,11 @@ pub(super) fn library(lua: &Lua) -> mlua::Result<Table> {
     Ok(json)
 }
 
-/// Up to so many places a list may have that are mostly empty.
+/// An array up to this length may be mostly holes.
 const SPARSE: usize = 10;
 
-/// As lua-cjson has it: a table whose keys are all whole numbers from 1 on is a list, with null where it has nothing; texts
-/// are taken as they are, UTF-8 or not.
+/// Encodes as lua-cjson does: a table whose keys are all positive integers is an array, with null for holes. Strings
+/// need not be UTF-8.
 fn to_json(lua: &Lua, value: &Value, out: &mut Vec<u8>, budget: &mut Budget) -> mlua::Result<()> {
     budget.take(lua, if let Value::String(text) = value { quoted_bytes(&text.as_bytes()) } else { 16 })?;
     match value {
@@ -80,12 +80,12 @@ fn to_json(lua: &Lua, value: &Value, out: &mut Vec<u8>, budget: &mut Budget) -> 
     Ok(())
 }
 
-/// A number as the language itself writes it.
+/// Formats a number as Lua does.
 fn number_text(lua: &Lua, number: &Value) -> mlua::Result<mlua::String> {
-    lua.coerce_string(number.clone())?.ok_or_else(|| mlua::Error::runtime("this is no number"))
+    lua.coerce_string(number.clone())?.ok_or_else(|| mlua::Error::runtime("expected a number"))
 }
 
-/// How many places a table has, if it is a list.
+/// Returns a table's length, if it is an array.
 fn places(lua: &Lua, table: &Table, budget: &mut Budget) -> mlua::Result<Option<usize>> {
     let (mut items, mut last) = (0, 0);
     for pair in table.pairs::<Value, Value>() {

@@ -1,4 +1,4 @@
-//! What scripts have beside the language: `cjson`, `cmsgpack`, `struct` and `bit`.
+//! The libraries available to scripts: `cjson`, `cmsgpack`, `struct` and `bit`.
 
 use mlua::{Function, Lua, Table, Value, Variadic};
 use rmp::decode::{self, RmpRead as _};
@@ -8,10 +8,10 @@ use crate::command::scripting::limits::UNPACKED;
 use crate::command::scripting::values::Budget;
 use crate::command::scripting::{json, structs};
 
-/// How deep a table may nest that `cmsgpack` packs; what is deeper is nil, as in Redis.
+/// The nesting limit of `cmsgpack.pack`. Deeper tables become nil, as in Redis.
 const PACKED_DEPTH: usize = 16;
 
-/// Adds them to the globals. `few` makes a function of one that takes no more than a few thousand arguments.
+/// Adds the libraries to the globals. `few` wraps a function to limit its number of arguments.
 pub(super) fn add(lua: &Lua, few: &Function) -> mlua::Result<()> {
     let globals = lua.globals();
     globals.set("cjson", json::library(lua)?)?;
@@ -20,7 +20,7 @@ pub(super) fn add(lua: &Lua, few: &Function) -> mlua::Result<()> {
     globals.set("bit", bits(lua, few)?)
 }
 
-/// `pack(value, ..)` gives one text, `unpack(text)` all values in it.
+/// Builds `cmsgpack`: `pack(value, ..)` returns one string, and `unpack(text)` returns all values in it.
 fn message_pack(lua: &Lua, few: &Function) -> mlua::Result<Table> {
     let library = lua.create_table()?;
     let pack_all = lua.create_function(|lua, values: Variadic<Value>| {
@@ -36,7 +36,7 @@ fn message_pack(lua: &Lua, few: &Function) -> mlua::Result<Table> {
             let mut rest = &text[..];
             while !rest.is_empty() {
                 if values.len() as i64 >= UNPACKED {
-                    return Err(mlua::Error::runtime(format!("too many values to unpack: up to {UNPACKED} are")));
+                    return Err(mlua::Error::runtime(format!("too many values to unpack: the limit is {UNPACKED}")));
                 }
                 values.push(unpack(lua, &mut rest, &mut budget)?);
             }
@@ -65,7 +65,7 @@ fn pack(lua: &Lua, value: &Value, out: &mut Vec<u8>, budget: &mut Budget) -> mlu
             Ok(())
         }
         Value::Table(table) if budget.depth < PACKED_DEPTH => {
-            // Counted first, and gone through once more: what is held on this side takes a slot of the interpreter each.
+            // Count in a separate pass instead of collecting: each value that Rust holds takes a stack slot.
             let (mut pairs, length) = (0, table.raw_len());
             for pair in table.pairs::<Value, Value>() {
                 pair?;
@@ -124,7 +124,7 @@ fn unpack(lua: &Lua, from: &mut &[u8], budget: &mut Budget) -> mlua::Result<Valu
         Marker::Map32 => Length::Map(from.read_data_u32().map_err(bad)?),
         _ => return Err(mlua::Error::runtime("Bad data format in input.")),
     };
-    // Tables grow with what is there, whatever was said of their length.
+    // Do not preallocate from the declared length: tables grow with the data that is really there.
     match length {
         Length::Text(length) => {
             let split = from.split_at_checked(length as usize);
@@ -151,7 +151,7 @@ fn unpack(lua: &Lua, from: &mut &[u8], budget: &mut Budget) -> mlua::Result<Valu
     }
 }
 
-/// What follows, and how much of it.
+/// The type and length of the value that follows.
 enum Length {
     Text(u32),
     List(u32),

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use mlua::{HookTriggers, Lua, VmState};
 
-/// What a script may allocate. Library functions that build a result outside the interpreter check it too.
+/// The memory limit of a script. Library functions that build a result outside the interpreter check it too.
 pub(super) const MEMORY_BYTES: usize = 64 * 1024 * 1024;
 /// The clock is checked after at most this many instructions.
 const STEPS: usize = 250;
@@ -19,7 +19,7 @@ struct Limits {
     time: Duration,
     /// The number of instructions between checks of the clock.
     steps: Cell<usize>,
-    /// Has the script hit a limit? It cannot catch that and go on.
+    /// The limit that the script has hit, if any. It cannot catch that error and continue.
     stop: Cell<Option<Stop>>,
 }
 
@@ -53,7 +53,7 @@ pub(super) fn stop(lua: &Lua, why: Stop) -> mlua::Error {
             "the script took longer than {} ms (CONFIG SET lua-time-limit; a map has 100 ms for each key)",
             limits.time.as_millis()
         ),
-        Stop::Memory => format!("not enough memory: a script may take {MEMORY_BYTES} bytes"),
+        Stop::Memory => format!("not enough memory: a script may use {MEMORY_BYTES} bytes"),
         Stop::Call => "a command of the script failed the whole call".to_owned(),
     })
 }
@@ -77,5 +77,5 @@ pub(super) fn check_size(lua: &Lua, bytes: usize) -> mlua::Result<()> {
     if bytes > MEMORY_BYTES { Err(stop(lua, Stop::Memory)) } else { Ok(()) }
 }
 
-/// How many results a function of the server gives: each crosses between Lua and the server in a slot of its own.
+/// The maximum number of results of a function written in Rust. Each takes a stack slot.
 pub(super) const UNPACKED: i64 = 4_096;

@@ -1,37 +1,38 @@
-//! Lua's patterns (those of 5.1), matched by the server: the clock is looked at meanwhile. The interpreter's own matcher
-//! cannot be stopped, and `('a'):rep(200000):find('a-b')` keeps it busy for minutes.
+//! An interruptible matcher for Lua 5.1 patterns.
+//!
+//! Lua's own matcher cannot be stopped, and `('a'):rep(200000):find('a-b')` keeps it busy for minutes.
 
 use std::ops::Range;
 
-/// How many captures a pattern may have.
+/// The maximum number of captures in a pattern.
 const CAPTURES: usize = 32;
-/// How deep parts of a pattern may lie in each other: each takes a frame of the stack.
+/// The recursion limit of the matcher. Each level takes a stack frame.
 const DEPTH: u32 = 200;
-/// After so many bytes have been compared the clock is looked at.
+/// The number of bytes compared between checks of the clock.
 const STEPS: usize = 100_000;
 
-/// What a part of a pattern in parentheses has matched.
+/// The result of a parenthesized part of a pattern.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Capture {
-    /// This part of the text.
+    /// A range of the text.
     Text(Range<usize>),
-    /// `()`: where it stands.
+    /// The position that `()` captures.
     Position(usize),
 }
 
-/// Why there is no telling whether a text matches.
+/// The reason that a search did not finish.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Stopped {
-    /// The pattern is wrong.
+    /// The pattern is malformed.
     Pattern(&'static str),
-    /// The time is over.
+    /// The time limit was reached.
     Time,
 }
 
-/// A match: where it is, and what was captured.
+/// The range of a match, and its captures.
 pub(super) type Match = (Range<usize>, Vec<Capture>);
 
-/// Does the pattern stand for itself?
+/// Returns whether the pattern has no special characters.
 pub(super) fn is_plain(pattern: &[u8]) -> bool {
     !up_to_zero(pattern).iter().any(|byte| b"^$*+?.([%-".contains(byte))
 }
@@ -41,8 +42,8 @@ fn up_to_zero(pattern: &[u8]) -> &[u8] {
     pattern.split(|byte| *byte == 0).next().unwrap_or_default()
 }
 
-/// The first match that begins at `from` or behind it; only at `from`, if the pattern begins with `^` and that is an anchor
-/// here. `is_over` says whether time is up.
+/// Finds the first match at or after `from`. With `has_anchors`, a leading `^` matches only at `from`. `is_over`
+/// returns whether time is up.
 ///
 /// # Errors
 /// [`Stopped`].
@@ -75,10 +76,10 @@ pub(super) fn search(
     Ok(None)
 }
 
-/// A replacement, in which `%0` is the whole match and `%1` the first capture.
+/// Expands a replacement, in which `%0` is the whole match and `%1` the first capture.
 ///
 /// # Errors
-/// It names a capture that there is not.
+/// The replacement names a capture that does not exist.
 pub(super) fn expand(by: &[u8], captures: &[&[u8]], limit_bytes: usize) -> Result<Vec<u8>, &'static str> {
     let mut expanded = Vec::with_capacity(by.len());
     let mut bytes = by.iter();
@@ -100,7 +101,7 @@ pub(super) fn expand(by: &[u8], captures: &[&[u8]], limit_bytes: usize) -> Resul
     Ok(expanded)
 }
 
-/// How long a capture is.
+/// The length of a capture.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Len {
     Unfinished,
@@ -111,16 +112,16 @@ enum Len {
 struct Matcher<'m> {
     text: &'m [u8],
     pattern: &'m [u8],
-    /// The captures so far, with where they begin.
+    /// The captures so far, with their start offsets.
     open: Vec<(usize, Len)>,
     depth: u32,
-    /// How many bytes are compared before the clock is looked at again.
+    /// The number of bytes left to compare before the next check of the clock.
     left: usize,
     is_over: &'m dyn Fn() -> bool,
 }
 
 impl Matcher<'_> {
-    /// So many bytes are compared.
+    /// Accounts for compared bytes, and checks the clock when it is due.
     fn spend(&mut self, bytes: usize) -> Result<(), Stopped> {
         if let Some(left) = self.left.checked_sub(bytes) {
             self.left = left;
@@ -130,7 +131,7 @@ impl Matcher<'_> {
         if (self.is_over)() { Err(Stopped::Time) } else { Ok(()) }
     }
 
-    /// The end of what the pattern from `p` on matches from `s` on.
+    /// Matches the pattern from `p` against the text from `s`, and returns the end of the match.
     fn matches(&mut self, s: usize, p: usize) -> Result<Option<usize>, Stopped> {
         if self.depth == DEPTH {
             return Err(Stopped::Pattern("pattern too complex"));
@@ -192,7 +193,7 @@ impl Matcher<'_> {
         }
     }
 
-    /// Where the class that begins at `p` ends.
+    /// Returns the end of the character class that starts at `p`.
     fn class_end(&self, p: usize) -> Result<usize, Stopped> {
         match self.pattern.get(p) {
             Some(b'%') if p + 1 == self.pattern.len() => Err(Stopped::Pattern("malformed pattern (ends with '%')")),
@@ -226,7 +227,7 @@ impl Matcher<'_> {
         })
     }
 
-    /// As many as there are, or fewer, as long as the rest matches.
+    /// Matches greedily, and backtracks until the rest matches.
     fn most(&mut self, s: usize, class: Range<usize>) -> Result<Option<usize>, Stopped> {
         let mut end = s;
         while self.is_one(end, class.clone())? {
@@ -243,7 +244,7 @@ impl Matcher<'_> {
         }
     }
 
-    /// As few as will do.
+    /// Matches as few repetitions as possible.
     fn fewest(&mut self, mut s: usize, class: Range<usize>) -> Result<Option<usize>, Stopped> {
         loop {
             if let Some(found) = self.matches(s, class.end + 1)? {
@@ -279,12 +280,12 @@ impl Matcher<'_> {
         Ok(found)
     }
 
-    /// `%1`: what was captured once more.
+    /// Matches a back-reference such as `%1`.
     fn again(&mut self, s: usize, digit: u8) -> Result<Option<usize>, Stopped> {
         let captured = usize::from(digit).checked_sub(usize::from(b'1')).and_then(|at| self.open.get(at));
         let (from, len) = match captured {
             Some((from, Len::Of(len))) => (*from, *len),
-            // There is nothing as long as a position.
+            // A reference to a position capture never matches.
             Some((_, Len::Position)) => return Ok(None),
             _ => return Err(Stopped::Pattern("invalid capture index")),
         };
@@ -292,7 +293,7 @@ impl Matcher<'_> {
         Ok(self.text[s..].starts_with(&self.text[from..from + len]).then_some(s + len))
     }
 
-    /// `%bxy`: from an x to the y that belongs to it.
+    /// Matches `%bxy`: from an `x` to its balancing `y`.
     fn balance(&mut self, s: usize, p: usize) -> Result<Option<usize>, Stopped> {
         let (Some(begins), Some(ends)) = (self.pattern.get(p).copied(), self.pattern.get(p + 1).copied()) else {
             return Err(Stopped::Pattern("unbalanced pattern"));
@@ -316,7 +317,7 @@ impl Matcher<'_> {
     }
 }
 
-/// `%a` and its like; in capitals the opposite.
+/// Returns whether a byte is in a class such as `%a`. Upper case negates the class.
 fn is_of_class(byte: u8, class: u8) -> bool {
     let is_so = match class.to_ascii_lowercase() {
         b'a' => byte.is_ascii_alphabetic(),
@@ -335,7 +336,7 @@ fn is_of_class(byte: u8, class: u8) -> bool {
     is_so != class.is_ascii_uppercase()
 }
 
-/// Is it one of a set in its brackets?
+/// Returns whether a byte is in a bracketed set.
 fn is_in_set(byte: u8, set: &[u8]) -> bool {
     let set = set.get(1..set.len().saturating_sub(1)).unwrap_or_default();
     let (mut rest, is_meant) = set.strip_prefix(b"^").map_or((set, true), |rest| (rest, false));
@@ -411,7 +412,7 @@ mod tests {
 
     quickcheck::quickcheck! {
         fn no_pattern_and_no_text_make_it_panic(text: Vec<u8>, pattern: Vec<u8>) -> bool {
-            // Of what patterns are made, so that most are some.
+            // Draw from the special characters, so that most inputs are real patterns.
             let pattern: Vec<u8> = pattern.iter().map(|byte| b"ab%[]^$()-+*?.01bfwA"[usize::from(*byte) % 20]).collect();
             let left = Cell::new(100);
             let is_over = || left.replace(left.get() - 1) <= 1;

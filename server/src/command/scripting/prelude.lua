@@ -1,5 +1,5 @@
--- What every script starts with. Errors of commands are tables with `err`, as in Redis 7; and whose time is over does
--- not catch that.
+-- Sets up every interpreter. Command errors are tables with `err`, as in Redis 7. A script that is over its time limit
+-- cannot catch that error.
 local check_time, seek, expand, flatten, rep, text_of, out_of_memory, most = ...
 local pcall_, error_, type_, unpack_, select_ = pcall, error, type, unpack, select
 local tonumber_, tostring_ = tonumber, tostring
@@ -11,7 +11,7 @@ local function finish(...)
 end
 local function pack(...) return {...}, select_('#', ...) end
 local gsub = string.gsub
--- Errors are caught as texts, and name no line of these.
+-- Converts a caught error to a string, without any line number of this prelude.
 local function plain(why)
     if why == 'not enough memory' then out_of_memory() end
     if type_(why) == 'string' then return (gsub(why, '^%(server%):%d+: ', '')) end
@@ -19,7 +19,7 @@ local function plain(why)
     if type_(why) == 'userdata' then return text_of(why) end
     return why
 end
--- The interpreter's own pcall puts its verdict before as many results as there are, for which there may be no room.
+-- Lua's own pcall puts its status before all the results, and the stack may have no room for it.
 function pcall(what, ...)
     if depth >= 100 then error_('pcall is nested more than 100 deep', 0) end
     depth = depth + 1
@@ -40,7 +40,7 @@ function unpack(list, from, to)
     from, to = flatten(list, from, to)
     return unpack_(list, from, to)
 end
--- Patterns: `seek` gives where a match begins and ends, and what it has captured.
+-- Patterns: `seek` returns the start and end of a match, and its captures.
 local byte, concat, sub = string.byte, table.concat, string.sub
 local function captured(text, first, last, ...)
     if not first then return nil end
@@ -134,14 +134,14 @@ function table.foreachi(list, visit) return foreachi(list, through_lua(visit)) e
 string.rep = rep
 string.dump = nil
 getmetatable('').__metatable = false
--- What comes to the server as a list takes a slot of the interpreter each, of which there are some thousands.
+-- Limits the arguments of a Rust function: each takes a stack slot, and there are only a few thousand.
 local function few(what)
     return function(...)
-        if select_('#', ...) > most then error_('too many arguments: up to ' .. most .. ' are taken', 0) end
+        if select_('#', ...) > most then error_('too many arguments: the limit is ' .. most, 0) end
         return what(...)
     end
 end
--- A command may have more: they come in a table.
+-- A command may have more arguments, so they are passed in a table.
 local function listed(what)
     return function(...) return what(pack(...)) end
 end

@@ -1,24 +1,30 @@
-//! `struct`, the library of scripts that reads and writes numbers and texts in the layout of C.
+//! The `struct` library, with which scripts pack and unpack numbers and strings in C layout.
 //!
-//! A format is a row of letters: `b` `B` `h` `H` `i` `I` `l` `L` `T` whole numbers (small letters have a sign; `i` and `I` may
-//! say their bytes), `f` `d` floating ones, `s` a text with a zero behind it, `cN` one of N bytes (`c0`: of as many as the number
-//! before it says), `x` a byte that is skipped; `<` `>` the order of bytes from there on, `!N` that places are multiples of up to N.
+//! A format is a sequence of these options:
+//!
+//! - `b` `B` `h` `H` `i` `I` `l` `L` `T`: integers. Lower case is signed; `i` and `I` may have a size in bytes.
+//! - `f` `d`: floats.
+//! - `s`: a zero-terminated string.
+//! - `cN`: a string of N bytes. `c0` takes its length from the preceding number.
+//! - `x`: a padding byte.
+//! - `<` `>`: the byte order from there on.
+//! - `!N`: alignment to at most N bytes.
 
 use mlua::{Function, Lua, Table, Value, Variadic};
 
 use crate::command::scripting::limits::UNPACKED;
 use crate::command::scripting::values::Budget;
 
-/// The longest whole number.
+/// The maximum size of an integer.
 const INTEGER_BYTES: usize = 32;
-/// What `!` means by itself.
+/// The alignment of a bare `!`.
 const MOST_ALIGNED: usize = 8;
 
 fn wrong(why: impl Into<String>) -> mlua::Error {
     mlua::Error::runtime(why.into())
 }
 
-/// What stands at one place.
+/// One field of a format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Field {
     Integer {
@@ -27,15 +33,15 @@ enum Field {
     },
     Float,
     Double,
-    /// Up to a zero.
+    /// A zero-terminated string.
     Text,
-    /// Of so many bytes; 0: as said elsewhere.
+    /// A string of this length; 0 means that the length comes from the data.
     Bytes(usize),
     Skipped,
 }
 
 impl Field {
-    /// How many bytes it takes, as far as that is known.
+    /// Returns the field's size, or 0 if it is variable.
     fn bytes(self) -> usize {
         match self {
             Field::Integer { bytes, .. } | Field::Bytes(bytes) => bytes,
@@ -47,7 +53,7 @@ impl Field {
     }
 }
 
-/// A format, read from its beginning.
+/// A parser of a format string.
 struct Format<'f> {
     rest: &'f [u8],
     big_endian: bool,
@@ -59,7 +65,7 @@ impl<'f> Format<'f> {
         Self { rest: format, big_endian: false, align: 1 }
     }
 
-    /// The number that stands next, if there is one.
+    /// Parses the next number, if there is one.
     fn number(&mut self) -> mlua::Result<Option<usize>> {
         let digits = self.rest.iter().take_while(|byte| byte.is_ascii_digit()).count();
         let (number, rest) = self.rest.split_at(digits);
@@ -71,7 +77,7 @@ impl<'f> Format<'f> {
         }
     }
 
-    /// The next field, with how many bytes lie before it if the place before them is `at`.
+    /// Returns the next field, and the padding that it needs at offset `at`.
     fn next(&mut self, at: usize) -> mlua::Result<Option<(Field, usize)>> {
         while let Some((letter, rest)) = self.rest.split_first() {
             self.rest = rest;
@@ -109,14 +115,15 @@ impl<'f> Format<'f> {
                 Field::Bytes(_) | Field::Text => 1,
                 other => other.bytes().min(self.align).max(1),
             };
-            // As the library has it, also for the few sizes that are no power of 2.
+            // The original library's formula, which it also uses for sizes that are not a power of 2.
             return Ok(Some((field, (multiple - (at & (multiple - 1))) & (multiple - 1))));
         }
         Ok(None)
     }
 }
 
-/// `pack(format, value, ..)`, `unpack(format, text [, from])` with the place behind what was read, `size(format)`.
+/// Builds the library: `pack(format, value, ..)`, `size(format)`, and `unpack(format, text [, from])`, which also
+/// returns the next position.
 pub(super) fn library(lua: &Lua, few: &Function) -> mlua::Result<Table> {
     let library = lua.create_table()?;
     let pack_all = lua.create_function(|lua, (format, values): (mlua::String, Variadic<Value>)| {
@@ -153,9 +160,9 @@ fn pack(lua: &Lua, format: &[u8], values: &[Value]) -> mlua::Result<Vec<u8>> {
             out.push(0);
             continue;
         }
-        let value = values.next().ok_or_else(|| wrong("the format wants more values than there are"))?;
-        let number = || lua.coerce_number(value.clone())?.ok_or_else(|| wrong("a number is wanted"));
-        let text = || lua.coerce_string(value.clone())?.ok_or_else(|| wrong("a text is wanted"));
+        let value = values.next().ok_or_else(|| wrong("too few values for the format"))?;
+        let number = || lua.coerce_number(value.clone())?.ok_or_else(|| wrong("expected a number"));
+        let text = || lua.coerce_string(value.clone())?.ok_or_else(|| wrong("expected a string"));
         let start = out.len();
         match field {
             Field::Integer { bytes, .. } => {
@@ -194,7 +201,7 @@ fn unpack(lua: &Lua, format: &[u8], text: &[u8], from: f64) -> mlua::Result<Vari
     while let Some((field, before)) = format.next(at)? {
         at = at.saturating_add(before);
         if values.len() as i64 >= UNPACKED {
-            return Err(wrong(format!("too many values to unpack: up to {UNPACKED} are")));
+            return Err(wrong(format!("too many values to unpack: the limit is {UNPACKED}")));
         }
         let rest = text.get(at..).ok_or_else(short)?;
         let bytes = match field {

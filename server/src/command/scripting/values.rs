@@ -1,19 +1,19 @@
-//! Replies as Lua has them, and what a script returns as a reply.
+//! Conversions between replies and Lua values.
 
 use mlua::{Lua, Value};
 
 use super::limits::{self, Stop};
 use crate::resp::{DoubleText, Protocol, Reply};
 
-/// How many values a script may return or encode.
+/// The maximum number of values that a script may return or encode.
 const RETURNED_VALUES: usize = 1_000_000;
 
-/// Has the script asked for replies as RESP3 has them (`redis.setresp`)?
+/// Returns whether the script has selected RESP3 with `redis.setresp`.
 fn speaks_resp3(lua: &Lua) -> bool {
     lua.app_data_ref::<Protocol>().is_some_and(|protocol| *protocol == Protocol::Resp3)
 }
 
-/// What only RESP3 tells apart, in tables that say what they are.
+/// Converts the reply types that only RESP3 distinguishes, mostly into tagged tables.
 fn to_lua_resp3(lua: &Lua, reply: &Reply) -> mlua::Result<Option<Value>> {
     let to_lua = |reply: &Reply| to_lua_of(Protocol::Resp3, lua, reply);
     let named = |name: &str, value: Value| -> mlua::Result<Option<Value>> {
@@ -46,7 +46,7 @@ fn to_lua_resp3(lua: &Lua, reply: &Reply) -> mlua::Result<Option<Value>> {
     }
 }
 
-/// A reply as the script has asked for it.
+/// Converts a reply into a Lua value, in the protocol that the script selected.
 pub(super) fn to_lua(lua: &Lua, reply: &Reply) -> mlua::Result<Value> {
     to_lua_of(if speaks_resp3(lua) { Protocol::Resp3 } else { Protocol::Resp2 }, lua, reply)
 }
@@ -90,10 +90,10 @@ fn to_lua_of(protocol: Protocol, lua: &Lua, reply: &Reply) -> mlua::Result<Value
     }
 }
 
-/// How deep what a script returns or encodes may nest.
+/// The nesting limit of a value that a script returns or encodes.
 const DEPTH: usize = 64;
 
-/// How much of what a script returns or encodes has been taken.
+/// The depth, count and size of the values converted so far.
 #[derive(Default)]
 pub(super) struct Budget {
     pub(super) depth: usize,
@@ -105,7 +105,7 @@ impl Budget {
     pub(super) fn take(&mut self, lua: &Lua, bytes: usize) -> mlua::Result<()> {
         (self.values, self.bytes) = (self.values + 1, self.bytes.saturating_add(bytes));
         if self.depth > DEPTH {
-            return Err(mlua::Error::runtime(format!("what the script gives nests more than {DEPTH} deep")));
+            return Err(mlua::Error::runtime(format!("the script's value is nested more than {DEPTH} deep")));
         }
         if self.values > RETURNED_VALUES {
             return Err(limits::stop(lua, Stop::Memory));
@@ -139,7 +139,7 @@ pub(super) fn from_lua(lua: &Lua, value: &Value, budget: &mut Budget) -> mlua::R
                 budget.take(lua, text.as_bytes().len())?;
                 return Ok(Reply::Simple(text.to_string_lossy().replace(['\r', '\n'], " ").into()));
             }
-            // A whole number comes as an integer, whatever it was.
+            // mlua returns a whole number as an integer.
             match table.raw_get("double")? {
                 Value::Number(number) => return Ok(Reply::Double(number)),
                 Value::Integer(number) => return Ok(Reply::Double(number as f64)),

@@ -1,5 +1,5 @@
-//! What commands do with their keys: read them, write them, or only look whether they are there. Rights are given for
-//! each ([`Access`]), as Redis' key specifications have it.
+//! The ACL permissions ([`Access`]) that commands need on their keys: read, write, both or neither. They follow Redis'
+//! key specifications.
 
 use crate::acl::Access;
 use crate::command::spec::flags::Flags;
@@ -7,14 +7,13 @@ use crate::command::spec::subcommands::Subcommand;
 use crate::command::spec::{Command, NO_KEYS};
 use crate::request::arguments::Arguments;
 
-/// The keys among the arguments, each with what is done with it. What is wrong with the arguments, the command itself
-/// says.
+/// Returns the keys among the arguments, each with the access that it needs. The command itself reports bad arguments.
 pub(crate) fn keys<'a>(
     command: &Command,
     sub: Option<&Subcommand>,
     arguments: &Arguments<'a>,
 ) -> Vec<(&'a [u8], Access)> {
-    // Channels of slots stand where keys do, so that cluster clients know where to send them.
+    // Shard channels are declared as keys only so that cluster clients can route them.
     if command.group == "pubsub" || command.name == "DOT.WITH" {
         return Vec::new();
     }
@@ -30,16 +29,16 @@ pub(crate) fn keys<'a>(
     keys
 }
 
-/// What a command does with its first key, and with the others.
+/// The access that a command needs on its first key, and on the others.
 #[derive(Clone, Copy)]
 pub(crate) enum KeyAccess {
     /// Writes all of them if it is a write command, and otherwise reads them.
     ByFlags,
-    /// The same for all keys.
+    /// One access for all keys.
     All(Access),
     /// For the first key, and for the others.
     FirstAndRest(Access, Access),
-    /// The same for all keys, depending on the arguments.
+    /// One access for all keys, which depends on the arguments.
     ByArguments(fn(&Arguments<'_>) -> Access),
 }
 

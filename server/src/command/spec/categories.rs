@@ -1,10 +1,10 @@
-//! Which ACL categories a command belongs to: those its flags and its family say, but for a few.
+//! The ACL categories of commands. They follow from flags and group, unless a row overrides them.
 
 use crate::command::spec::Command;
 use crate::command::spec::registry::find;
 use crate::command::spec::subcommands::Subcommand;
 
-/// Those of a command. One that has subcommands has hardly any itself: theirs count.
+/// Returns a command's categories. One with subcommands is only `slow`, because theirs apply.
 pub(crate) fn categories(command: &Command) -> Vec<&'static str> {
     if let Some(listed) = command.categories {
         return listed.to_vec();
@@ -15,7 +15,7 @@ pub(crate) fn categories(command: &Command) -> Vec<&'static str> {
     following(of_group(command.group), command.flags)
 }
 
-/// Those of a subcommand.
+/// Returns a subcommand's categories.
 pub(crate) fn categories_of_sub(command: &Command, sub: &Subcommand) -> Vec<&'static str> {
     let group = if command.name == "COMMAND" { Some("connection") } else { of_group(command.group) };
     following(group, sub.flags)
@@ -63,7 +63,7 @@ pub(crate) fn shown(command: &Command, sub: Option<&Subcommand>) -> Vec<String> 
     crate::acl::CATEGORIES.iter().filter(|name| of.contains(name)).map(|name| format!("@{name}")).collect()
 }
 
-/// `command` or `command|subcommand`.
+/// Finds `command` or `command|subcommand`.
 pub(crate) fn find_either(name: &[u8]) -> Option<(&'static Command, Option<&'static Subcommand>)> {
     let Some(at) = name.iter().position(|byte| *byte == b'|') else { return Some((find(name)?, None)) };
     let command = find(&name[..at])?;

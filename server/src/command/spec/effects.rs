@@ -7,7 +7,7 @@ use crate::command::spec::registry::find;
 use crate::request::call::Call;
 
 impl Call {
-    /// Does it leave the same if it is carried out twice?
+    /// Returns whether the call is idempotent, and so safe to retry.
     pub(crate) fn may_be_repeated(&self) -> bool {
         match self {
             Call::Command(words) => is_plain(words, Flags::IDEMPOTENT) || is_plain(words, Flags::SETS_TTL),
@@ -18,7 +18,7 @@ impl Call {
         }
     }
 
-    /// Does it add only, and decide nothing by what is there?
+    /// Returns whether the call is a blind write, which does not depend on current values.
     fn only_adds(&self) -> bool {
         match self {
             Call::Command(words) => all_add(std::slice::from_ref(words)),
@@ -29,7 +29,7 @@ impl Call {
     }
 }
 
-/// Is it a write that adds only, whatever is there?
+/// Returns whether a write is blind: correct whatever the key holds.
 pub(crate) fn only_adds(write: &Write) -> bool {
     match write {
         Write::Call(call) => postcard::from_bytes(&call.0).is_ok_and(|call: Call| call.only_adds()),
@@ -37,8 +37,8 @@ pub(crate) fn only_adds(write: &Write) -> bool {
     }
 }
 
-/// The same of all commands of a transaction: what gives a key an end stands behind one that has written it, and entries
-/// of streams are numbered by the node.
+/// Returns whether all commands of a transaction are blind writes. A TTL counts if an earlier command wrote its key,
+/// and `XADD` counts if the node picks the id.
 pub(crate) fn all_add(commands: &[Vec<ByteString>]) -> bool {
     let is_written = |before: &[Vec<ByteString>], key| before.iter().any(|words| words.get(1) == key);
     commands.iter().enumerate().all(|(at, words)| {
@@ -49,7 +49,7 @@ pub(crate) fn all_add(commands: &[Vec<ByteString>]) -> bool {
     })
 }
 
-/// With these they depend on what is there, or tell it.
+/// Options that make a command depend on the current value, or reveal it.
 const CONDITIONS: [&str; 8] = ["NX", "XX", "GT", "LT", "CH", "GET", "INCR", "NOMKSTREAM"];
 
 /// Whether the command has this flag, and none of the options that make it conditional.

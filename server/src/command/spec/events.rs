@@ -22,7 +22,7 @@ pub(crate) enum Events {
     Custom(for<'k> fn(&Outcome<'_, 'k>) -> Notices<'k>),
 }
 
-/// What of a key tells whether a command has made it, changed it, taken it away.
+/// A key's type and number of cells, which show whether a command created, resized or removed it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Shape {
     pub(crate) kind: Option<CellKind>,
@@ -53,16 +53,16 @@ impl<'k> Changed<'k> {
     }
 }
 
-/// What a command came to.
+/// The result of a command, from which its events are derived.
 pub(crate) struct Outcome<'a, 'k> {
     pub(crate) arguments: &'a Arguments<'k>,
     pub(crate) reply: &'a Reply,
-    /// Did it change anything?
+    /// Whether the command wrote anything.
     pub(crate) wrote: bool,
     pub(crate) keys: Vec<Changed<'k>>,
 }
 
-/// What the removal of a cell is told of as.
+/// Returns the event for the removal of a cell of this kind.
 pub(crate) fn removal(kind: CellKind) -> Option<&'static str> {
     match kind {
         CellKind::Member => Some("srem"),

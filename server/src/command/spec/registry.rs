@@ -1,7 +1,7 @@
 //! The registry: finds a command by its name, and gives handlers a way back into the dispatcher.
 //!
-//! Handlers look commands up, and the table of commands names the handlers. The dispatcher above both fills this registry
-//! before the first command, so that neither imports the other.
+//! Handlers look commands up, and the table of commands names the handlers. The dispatcher above both fills this
+//! registry before the first command, so that neither imports the other.
 
 use std::collections::HashMap;
 use std::sync::{Arc, OnceLock};
@@ -16,13 +16,13 @@ use crate::request::session::Session;
 use crate::request::step::Step;
 use crate::resp::Reply;
 
-/// Names are few and known: nobody makes them collide.
+/// A fixed hash seed is safe here: clients cannot insert names.
 type Table = HashMap<Name, &'static Command, foldhash::fast::FixedState>;
 
-/// A name in capitals, as numbers: the first sixteen bytes, the others, and how many there are.
+/// An upper-case name packed into integers: the first sixteen bytes, the rest, and the length.
 type Name = (u128, u64, usize);
 
-/// Nothing if it is longer than that of any command.
+/// Packs a name. Returns `None` if it is longer than any command's.
 fn name_of(name: &[u8]) -> Option<Name> {
     let (head, tail) = name.split_at(name.len().min(16));
     let number =
@@ -65,7 +65,7 @@ pub(crate) fn all() -> impl Iterator<Item = &'static Command> {
     registry().commands.iter().copied()
 }
 
-/// The command of this name, in any case.
+/// Finds a command by name, ignoring case.
 pub(crate) fn find(name: &[u8]) -> Option<&'static Command> {
     registry().by_name.get(&name_of(name)?).copied()
 }
@@ -75,18 +75,18 @@ pub(crate) fn reentry() -> &'static Reentry {
     &registry().reentry
 }
 
-/// The command within a DOT.WITH.
+/// Finds the command that a `DOT.WITH` wraps.
 pub(crate) fn inner_of(arguments: &Arguments<'_>) -> Option<&'static Command> {
     find(options::inner(arguments)?.get(0))
 }
 
-/// The command, if there is one that takes so many arguments.
+/// Finds the command, and checks its subcommand and number of arguments.
 pub(crate) fn known(arguments: &Arguments<'_>) -> Result<&'static Command, Reply> {
     let command = find(arguments.get(0)).ok_or_else(|| unknown(arguments))?;
     if !command.takes(arguments.len()) {
         return Err(Reply::wrong_number_of_arguments(&command.name.to_ascii_lowercase()));
     }
-    // Those of our own say how they are called.
+    // `DOT.*` commands reply with their own usage text.
     if !command.name.starts_with("DOT.") {
         subcommands::check(command, arguments)?;
     }

@@ -1,4 +1,4 @@
-//! The subcommands of commands that have some, as rights name them and COMMAND INFO lists them.
+//! The subcommands that ACL rules can name and `COMMAND INFO` lists.
 
 use crate::command::spec::registry::find;
 use crate::command::spec::{Command, KeySpec, NO_KEYS, SECOND, takes};
@@ -8,13 +8,13 @@ use crate::resp::Reply;
 
 /// A subcommand.
 pub(crate) struct Subcommand {
-    /// Its name, in capitals.
+    /// The name, in upper case.
     pub(crate) name: &'static str,
-    /// How many arguments, both names among them; negative: at least so many.
+    /// The number of arguments, including both names. A negative number is a minimum.
     pub(crate) arity: i64,
-    /// What COMMAND says of it.
+    /// The flags that `COMMAND` reports.
     pub(crate) flags: &'static [&'static str],
-    /// Where its keys stand.
+    /// The positions of the keys.
     pub(crate) keys: KeySpec,
 }
 
@@ -179,15 +179,15 @@ pub(crate) const DOT_FAULT: &[Subcommand] = &[
     HELP,
 ];
 
-/// The one that is asked for.
+/// Finds the subcommand that the arguments name.
 pub(crate) fn asked_for(command: &Command, arguments: &Arguments<'_>) -> Option<&'static Subcommand> {
     command.subcommands.iter().find(|sub| arguments.is(1, sub.name))
 }
 
-/// Is there such a subcommand, and does it take so many arguments? Asked before a command is kept for later.
+/// Checks the subcommand and its number of arguments. This runs before a transaction queues the command.
 ///
 /// # Errors
-/// What is wrong.
+/// The reply for an unknown subcommand or a wrong number of arguments.
 pub(crate) fn check(command: &Command, arguments: &Arguments<'_>) -> Result<(), Reply> {
     if command.subcommands.is_empty() || arguments.len() < 2 {
         return Ok(());
@@ -203,7 +203,7 @@ pub(crate) fn check(command: &Command, arguments: &Arguments<'_>) -> Result<(), 
     }
 }
 
-/// Notes for CLIENT LIST which one is asked for, if there is such a one.
+/// Records the current subcommand for `CLIENT LIST`, if it is a known one.
 pub(crate) fn begin_sub(arguments: &Arguments<'_>, session: &Session) {
     let sub = find(arguments.get(0)).and_then(|command| asked_for(command, arguments));
     session.client.begin_sub(sub.map_or("", |sub| sub.name));

@@ -1,9 +1,9 @@
-//! A transaction whose keys are in several slots: what is in one partition is one atomic batch there, and the batches
-//! are independent of each other. A command whose own keys are apart (`MSET`, `SINTER`, `RENAME`) is carried out by
-//! itself, behind what was sent before it.
+//! Transactions whose keys are in several slots.
 //!
-//! Clients send transactions where they mean pipelines (redis-py does unless told otherwise), and most of them are no
-//! more to them than that.
+//! The commands of each partition form one atomic batch, and the batches are independent. A command whose own keys span
+//! partitions (`MSET`, `SINTER`, `RENAME`) runs alone, after the commands before it.
+//!
+//! This exists because many clients send a transaction where they only need a pipeline, as redis-py does by default.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -23,14 +23,14 @@ use crate::request::session::{LastWrite, Session};
 use crate::request::step::Step;
 use crate::resp::Reply;
 
-/// How many commands of one transaction may have keys that are apart: each waits for the one before it.
+/// The maximum number of commands whose own keys span partitions. They run one after the other.
 const COMMANDS_APART: usize = 1_024;
 
-/// What is carried out at once, with places in the transaction.
+/// Commands that run concurrently, with their positions in the transaction.
 enum Stage {
-    /// A batch for each partition, and whose replies are its.
+    /// One batch for each partition, with the positions of its replies.
     Batches(Vec<(Deciding, Vec<usize>)>),
-    /// One command whose keys are apart.
+    /// One command whose keys span partitions.
     Apart(usize, Step),
 }
 
@@ -42,17 +42,17 @@ struct Batch {
     commands: Vec<Vec<ByteString>>,
 }
 
-/// Carries out commands whose keys are in several slots.
+/// Executes a transaction whose keys are in several slots.
 ///
 /// # Errors
-/// A reply that refuses all of them: nothing has been changed.
+/// A reply that refuses the whole transaction; nothing was changed.
 pub(crate) fn exec(commands: Vec<Vec<ByteString>>, session: &mut Session, node: &Arc<Node>) -> Result<Step, Reply> {
     let (count, mut apart) = (commands.len(), 0);
     let (mut stages, mut batches) = (VecDeque::new(), BTreeMap::<PartitionId, Batch>::new());
     for (place, kept) in commands.into_iter().enumerate() {
         let arguments = Arguments::kept(&kept);
         let command = find(arguments.get(0));
-        // What is wrong with its arguments is said by the command itself, where the others are.
+        // The command itself reports bad arguments, when its batch runs.
         let keys = command.and_then(|command| command.keys_in(&arguments).ok()).unwrap_or_default();
         keys.iter().try_for_each(|key| check_name(node, key))?;
         let at = keys.first().map(|key| node.slots.partition_of(key));
@@ -65,22 +65,22 @@ pub(crate) fn exec(commands: Vec<Vec<ByteString>>, session: &mut Session, node: 
                     "ERR a transaction takes up to {COMMANDS_APART} commands whose own keys are in several slots"
                 )));
             }
-            // Within a transaction nothing waits.
+            // Commands do not block inside a transaction.
             let id = std::mem::take(&mut session.id);
             let step = (reentry().start)(command, &arguments, session, node);
             session.id = id;
             match &step {
-                // What cannot be done here is said before anything is.
+                // Refuse an unsupported command before anything has run.
                 Step::Reply(Reply::Error(why)) if why.starts_with("CROSSSLOT") => return Err(Reply::cross_slot()),
                 Step::Wait(_) | Step::Replies(_) => return Err(Reply::cross_slot()),
-                // One with a mistake of its own keeps none of the others back, as in Redis.
+                // Any other error affects only its own command, as in Redis.
                 _ => {}
             }
             stages.push_back(Stage::of(std::mem::take(&mut batches), session, node));
             stages.push_back(Stage::Apart(place, step));
             continue;
         }
-        // Without a key it goes with any.
+        // A keyless command joins any batch.
         let at = at.or_else(|| batches.keys().next().copied()).unwrap_or_else(|| node.slots.partition_of(b""));
         let batch = batches.entry(at).or_default();
         batch.keys.extend(keys.into_iter().map(<[u8]>::to_vec));
@@ -101,7 +101,7 @@ impl Stage {
             (Deciding { asked: Request { partition, ..asked }, keys, reads }, places)
         });
         let mut batches: Vec<(Deciding, Vec<usize>)> = asked.collect();
-        // Whoever wants to know who took part is told in the order of the commands.
+        // Keep receipts in the order of the commands.
         batches.sort_by_key(|(_, places)| places.first().copied());
         Stage::Batches(batches)
     }
@@ -131,7 +131,7 @@ fn go_on(mut stages: VecDeque<Stage>, mut replies: Vec<Reply>, last: LastWrite, 
                             Reply::Array(said) if said.len() == places.len() => {
                                 places.iter().zip(said).for_each(|(place, reply)| replies[*place] = reply);
                             }
-                            // It is refused as a whole.
+                            // The whole batch failed.
                             other => places.iter().for_each(|place| replies[*place] = other.clone()),
                         }
                     }

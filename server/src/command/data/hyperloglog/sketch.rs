@@ -48,7 +48,7 @@ impl Sketch {
         }
     }
 
-    /// Would a union with `other` count an element that is in both only once?
+    /// Returns whether a union with `other` would count a shared element only once.
     pub(super) fn can_join(&self, other: &Self) -> bool {
         self.hash == other.hash || [self, other].iter().any(|it| it.hll == Hll::default())
     }
@@ -65,7 +65,7 @@ impl Sketch {
     }
 }
 
-/// Is the value a HyperLogLog in the format of Redis?
+/// Returns whether the value is a HyperLogLog in Redis' format.
 pub(crate) fn is_redis_sketch(value: &[u8]) -> bool {
     from_redis(value).is_some()
 }

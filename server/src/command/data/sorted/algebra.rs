@@ -1,4 +1,4 @@
-//! Several sorted sets, or sets, as one.
+//! Unions, intersections and differences of sorted sets and sets, and `ZRANGESTORE`.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -37,7 +37,7 @@ enum Aggregate {
 impl Aggregate {
     fn of(self, x: f64, y: f64) -> f64 {
         match self {
-            // Infinities that cancel out are 0 there.
+            // Opposite infinities sum to 0, as in Redis.
             Aggregate::Sum => {
                 if (x + y).is_nan() {
                     0.0
@@ -51,7 +51,7 @@ impl Aggregate {
     }
 }
 
-/// The keys of a combination, and how it is done.
+/// The keys and options of a union, intersection or difference.
 struct Combination {
     algebra: Algebra,
     keys: Vec<Vec<u8>>,
@@ -101,7 +101,7 @@ impl Combination {
         Ok(of)
     }
 
-    /// What the sets are together; `places` says which of them each key is.
+    /// Combines the sets. `places` gives the index in `sets` of each key.
     fn of(&self, sets: &[Vec<Scored>], places: &[usize]) -> Vec<Scored> {
         let weigh = |score: f64, weight: f64| if (score * weight).is_nan() { 0.0 } else { score * weight };
         let mut sets = places.iter().zip(&self.weights).map(|(place, weight)| {
@@ -131,12 +131,12 @@ impl Combination {
         all
     }
 
-    /// Reads all the sets, and goes on with what they are together.
+    /// Reads all the sets, and continues with their combination.
     fn run(self, session: &Session, node: &Arc<Node>, then: impl FnOnce(Vec<Scored>, bool) -> Step + 'static) -> Step {
         if let Some(refused) = self.keys.iter().find_map(|key| check_name(node, key).err()) {
             return refused.into();
         }
-        // Whatever is named again is read once.
+        // Read a repeated key once.
         let mut distinct = BTreeMap::new();
         let place_of = |key| {
             let next = distinct.len();
@@ -211,7 +211,7 @@ pub(super) fn zintercard(arguments: &Arguments<'_>, session: &mut Session, node:
     of.run(session, node, move |all, _| Reply::count(all.len().min(limit)).into())
 }
 
-/// Puts the members in the place of whatever is there, and tells how many there are.
+/// Replaces the key `to` with these members, and replies with their number.
 pub(crate) fn put(to: &[u8], all: Vec<Scored>, event: &str, asker: &RequestOptions, node: &Arc<Node>) -> Step {
     let count = all.len();
     let contents = Contents::Sorted(all.into_iter().map(|(member, score)| (ByteString(member), score)).collect());
@@ -271,7 +271,7 @@ pub(super) fn zrangestore(arguments: &Arguments<'_>, session: &mut Session, node
     })
 }
 
-/// The members with scores that a `ZRANGE` of these arguments would show.
+/// Returns the members and scores that a `ZRANGE` with these arguments selects.
 pub(crate) fn members(arguments: &Arguments<'_>, keys: &Keys<'_, '_>) -> Done {
     Ok(shown(Ranged::parse(arguments, 2, false)?.find(keys, arguments.get(1))?, true))
 }

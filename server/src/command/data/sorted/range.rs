@@ -1,4 +1,4 @@
-//! Which members of a sorted set: by rank, by score, by name.
+//! Ranges of a sorted set, by rank, score or name.
 
 use std::ops::{Bound, RangeBounds as _};
 
@@ -14,13 +14,13 @@ type Places = std::ops::Range<u64>;
 
 /// A range of ranks, scores or names.
 pub(super) enum Range {
-    /// Places, both included; negative ones from the end.
+    /// Inclusive ranks. Negative ones count from the end.
     Rank(i64, i64),
     /// Scores.
     Score(Bound<f64>, Bound<f64>),
-    /// Names. Where scores differ, those of the range in the order of the set.
+    /// Names. If scores differ, the matching members are returned in score order.
     Name(Bound<Vec<u8>>, Bound<Vec<u8>>),
-    /// Nothing: what is least is greater than all names, or the other way round.
+    /// An empty range, whose minimum is `+` or whose maximum is `-`.
     Nothing,
 }
 
@@ -28,7 +28,7 @@ impl Range {
     pub(super) fn by_score(least: &[u8], greatest: &[u8]) -> Result<Self, Refused> {
         let bound = |text: &[u8]| {
             let (text, is_out) = text.strip_prefix(b"(").map_or((text, false), |text| (text, true));
-            // A bracket alone is one before nothing.
+            // A lone `(` excludes 0.
             let score = if is_out && text.is_empty() { Some(0.0) } else { parse_float(text) };
             let score = score.ok_or_else(|| Reply::error("ERR min or max is not a float"))?;
             Ok::<_, Reply>(if is_out { Bound::Excluded(score) } else { Bound::Included(score) })
@@ -47,8 +47,8 @@ impl Range {
         Ok(if least == b"+" || greatest == b"-" { Range::Nothing } else { Range::Name(from, to) })
     }
 
-    /// The places in it, or backwards, where ranks count from the other end. Nothing for a range of names where scores
-    /// differ.
+    /// Returns the positions in the range. With `back`, ranks count from the end. Returns `None` for a range of names
+    /// if scores differ.
     fn places(&self, keys: &Keys<'_, '_>, key: &[u8], back: bool) -> Result<Option<Places>, Refused> {
         if of_kind(keys, key, CellKind::Score, &Read::Summary)?.kind.is_none() {
             return Ok(Some(0..0));
@@ -69,7 +69,7 @@ impl Range {
         })
     }
 
-    /// All whose names are in it, in the order of the set.
+    /// Returns all members whose names are in the range, in score order.
     fn named(&self, keys: &Keys<'_, '_>, key: &[u8]) -> Result<Vec<Scored>, Refused> {
         let mut all = keys.at_places(key, CellKind::Score, 0..u64::MAX)?;
         if let Range::Name(least, greatest) = self {
@@ -78,7 +78,7 @@ impl Range {
         Ok(all)
     }
 
-    /// How many are in it.
+    /// Counts the members in the range.
     pub(super) fn count(&self, keys: &Keys<'_, '_>, key: &[u8]) -> Result<u64, Refused> {
         Ok(match self.places(keys, key, false)? {
             Some(places) => places.end - places.start,
@@ -87,7 +87,7 @@ impl Range {
     }
 }
 
-/// A range with how it is shown.
+/// A range with its direction, limit and reply format.
 pub(super) struct Ranged {
     range: Range,
     back: bool,
@@ -143,7 +143,7 @@ impl Ranged {
         Ok(Self { range, back: true, limit: None, with_scores })
     }
 
-    /// `.. [WITHSCORES] [LIMIT offset count]`, for the commands that say in their names what they range over.
+    /// Parses `.. [WITHSCORES] [LIMIT offset count]`, for commands whose name gives the kind of range.
     pub(super) fn of(
         arguments: &Arguments<'_>,
         range: Result<Range, Refused>,
@@ -165,12 +165,12 @@ impl Ranged {
         Ok(ranged)
     }
 
-    /// All in this range.
+    /// Selects every member in the range.
     pub(super) fn all_of(range: Range) -> Self {
         Self { range, back: false, limit: None, with_scores: false }
     }
 
-    /// So many are passed by, and so many wanted.
+    /// Returns the offset and count of the `LIMIT`.
     fn limits(&self) -> (u64, u64) {
         match self.limit {
             None => (0, u64::MAX),
@@ -181,7 +181,7 @@ impl Ranged {
         }
     }
 
-    /// Those in the range, in their order or backwards.
+    /// Returns the selected members, in the requested direction.
     pub(super) fn find(&self, keys: &Keys<'_, '_>, key: &[u8]) -> Result<Vec<Scored>, Refused> {
         let (offset, count) = self.limits();
         let mut found = match self.range.places(keys, key, self.back)? {
@@ -203,7 +203,7 @@ impl Ranged {
     }
 }
 
-/// Of these places so many, but for the first ones; from the other end if `back`.
+/// Applies an offset and count to a range of positions, from its end if `back`.
 fn within(places: Places, offset: u64, count: u64, back: bool) -> Places {
     if back {
         let end = places.end.saturating_sub(offset).max(places.start);

@@ -1,6 +1,6 @@
-//! Consumer groups: each entry of a stream is given to one of those who read, until somebody acknowledges it.
+//! Consumer groups, which deliver each entry to one consumer and keep it pending until it is acknowledged.
 //!
-//! They are carried out where the stream is coordinated. What is noted of them is [`group`](crate::keyspace::stream::group)'s.
+//! These commands run on the stream's coordinator. [`group`](crate::keyspace::stream::group) stores their state.
 
 use std::ops::ControlFlow;
 use std::sync::Arc;
@@ -38,7 +38,7 @@ pub(in crate::command) static COMMANDS: &[Command] = &[
         WRITE,
         SECOND,
         GROUP,
-        "CREATE, SETID, DESTROY, CREATECONSUMER, DELCONSUMER: who shares the entries of a stream.",
+        "Manages consumer groups: CREATE, SETID, DESTROY, CREATECONSUMER, DELCONSUMER.",
         xgroup,
     )
     .subcommands(subcommands::XGROUP)
@@ -49,7 +49,7 @@ pub(in crate::command) static COMMANDS: &[Command] = &[
         &["write", "blocking", "movablekeys", IN_TURN],
         KeySpec::Streams,
         GROUP,
-        "Entries that nobody of a group was given yet, or those that a consumer has not acknowledged; may wait.",
+        "Delivers new entries to a consumer, or returns its pending ones; optionally waits.",
         xreadgroup,
     )
     .and_on_coordinator(xreadgroup_on_coordinator)
@@ -61,7 +61,7 @@ pub(super) fn no_such_group(group: &Group<'_>) -> Refused {
     Reply::error(format!("NOGROUP No such key '{key}' or consumer group '{name}'")).into()
 }
 
-/// The group of the first two arguments behind the command, if there is such a one.
+/// Returns the group that the first two arguments name, if it exists.
 pub(super) fn group_of<'a>(
     arguments: &Arguments<'a>,
     keys: &Keys<'_, '_>,
@@ -73,7 +73,7 @@ pub(super) fn group_of<'a>(
     Ok(group.progress(keys)?.map(|_| group))
 }
 
-/// An entry as a client is shown it; nothing if it is gone.
+/// Returns an entry as a reply, or `None` if it was removed.
 pub(super) fn entry(id: EntryId, key: &[u8], keys: &Keys<'_, '_>) -> Result<Option<Reply>, Refused> {
     let cell = CellId { kind: CellKind::Entry, name: id.name().0 };
     let found = keys.read(key, &Read::Cells(vec![cell.clone()]))?;
@@ -110,7 +110,7 @@ fn xgroup(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) 
                     makes = true;
                     1
                 }
-                // It is counted anew whenever somebody asks.
+                // The value is ignored: `XINFO` computes it on demand.
                 () if arguments.is(at, "ENTRIESREAD") && at + 1 < len => match arguments.integer(at + 1)? {
                     -1.. => 2,
                     _ => return Err(Reply::error("ERR value for ENTRIESREAD must be positive or -1").into()),
@@ -146,7 +146,7 @@ fn xgroup(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) 
             }
             if !node.peers.all_have(replica::Capabilities::NOTES) {
                 let text =
-                    "ERR a node of this cluster is of an earlier release that has no consumer groups: upgrade it first";
+                    "ERR a node of this cluster runs an earlier release that has no consumer groups: upgrade it first";
                 return Err(Reply::error(text).into());
             }
             notes.marks(group.name, Marks::skipping(from, keys));
@@ -186,7 +186,7 @@ fn xgroup(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) 
     Ok(Reply::ok())
 }
 
-/// What XGROUP and XINFO say of a group that is not there.
+/// Returns the error of `XGROUP` and `XINFO` for a missing group.
 pub(super) fn no_consumer_group(group: &Group<'_>) -> Reply {
     let [key, name] = [group.key, group.name].map(String::from_utf8_lossy);
     Reply::error(format!("NOGROUP No such consumer group '{name}' for key name '{key}'"))
@@ -194,7 +194,7 @@ pub(super) fn no_consumer_group(group: &Group<'_>) -> Reply {
 
 // Reading
 
-/// What XREADGROUP was asked for.
+/// The arguments of an `XREADGROUP`.
 #[derive(Clone)]
 struct Wanted {
     group: ByteString,
@@ -202,7 +202,7 @@ struct Wanted {
     count: u64,
     is_acknowledged: bool,
     block_ms: Option<u64>,
-    /// Streams, and behind which id what the consumer has not acknowledged is wanted; nothing: what is new.
+    /// Each stream, with the id after which to return pending entries. `None` stands for `>`, new entries.
     streams: Vec<(ByteString, Option<EntryId>)>,
 }
 
@@ -264,7 +264,7 @@ impl Wanted {
         Ok(wanted)
     }
 
-    /// The same of one of its streams, as a command.
+    /// Builds the `XREADGROUP` command for one of the streams.
     fn of_one(&self, (key, id): &(ByteString, Option<EntryId>)) -> Vec<ByteString> {
         let word = |word: &str| ByteString::from(word.as_bytes());
         let mut words = vec![word("XREADGROUP"), word("GROUP"), self.group.clone(), self.consumer.clone()];
@@ -282,7 +282,7 @@ impl Wanted {
     }
 }
 
-/// Somebody of a group who waits for entries: each stream is asked where it is coordinated.
+/// A consumer that waits for entries. Each stream is read on its own coordinator.
 struct Member {
     wanted: Wanted,
     quorums: Quorums,
@@ -340,7 +340,7 @@ impl Awaited for Member {
                 _ => {}
             }
         }
-        // What some streams have given is given to nobody else.
+        // Delivered entries go to no other consumer, so return them even if another stream failed.
         first_refused.filter(|_| read.is_empty()).map_or(Ok(read), Err)
     }
 }
@@ -365,7 +365,7 @@ fn xreadgroup(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>
     if member.wanted.streams.len() == 1 {
         return begin(member, block_ms, session, node);
     }
-    // Nothing is given of any stream if one has no such group.
+    // Deliver nothing if any stream lacks the group.
     let client = (session.id, session.seen.clone());
     member.look_for_groups(node).then(move |found, node| match found {
         Reply::Error(_) => found.into(),
@@ -441,7 +441,7 @@ fn news(
     Ok(entries)
 }
 
-/// What a consumer was given and has not acknowledged; of what is gone only the id.
+/// Returns a consumer's pending entries. A removed entry has only its id.
 fn history(group: &Group<'_>, from: EntryId, wanted: &Wanted, keys: &mut Keys<'_, '_>) -> Result<Vec<Reply>, Refused> {
     let (mut held, mut notes, at_ms) = (Vec::new(), Notes::default(), keys.now_ms());
     if let Some(from) = from.next() {

@@ -1,4 +1,4 @@
-//! XINFO: what a stream, its consumer groups and their consumers are.
+//! `XINFO`: describes a stream, its consumer groups and their consumers.
 
 use std::collections::HashMap;
 use std::ops::{Bound, ControlFlow};
@@ -27,7 +27,7 @@ pub(in crate::command) static COMMANDS: &[Command] = &[on_connection(
     READ,
     SECOND,
     GROUP,
-    "STREAM key [FULL [COUNT n]], GROUPS key, CONSUMERS key group: what a stream is, and who shares it.",
+    "Describes a stream and its consumer groups: STREAM key [FULL [COUNT n]], GROUPS key, CONSUMERS key group.",
     |arguments, session, node| look_at(arguments.get(2), arguments, session, node),
 )
 .and_on_coordinator(xinfo)
@@ -62,7 +62,7 @@ fn xinfo(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) -
     }
 }
 
-/// How many entries there are, and which groups.
+/// A stream's length and its groups.
 type Known = (u64, Vec<(Vec<u8>, Progress)>);
 
 fn known(key: &[u8], keys: &Keys<'_, '_>) -> Result<Known, Refused> {
@@ -73,10 +73,10 @@ fn known(key: &[u8], keys: &Keys<'_, '_>) -> Result<Known, Refused> {
     }
 }
 
-/// So many entries are shown, of the stream and of what each group and consumer has not acknowledged.
+/// The default number of entries that `FULL` shows of the stream and of each pending list.
 const SHOWN_ENTRIES: usize = 10;
 
-/// XINFO STREAM key FULL [COUNT n]; of 0 all are shown.
+/// `XINFO STREAM key FULL [COUNT n]`. A count of 0 shows all entries.
 fn full(arguments: &Arguments<'_>, keys: &Keys<'_, '_>, node: &Node) -> Done {
     let key = arguments.get(2);
     let has_count = arguments.len() == 6 && arguments.is(4, "COUNT");
@@ -146,7 +146,7 @@ fn full_group(
     ]))
 }
 
-/// How many entries a group has been given, if any, and how many it has yet to be.
+/// Returns a group's `entries-read` (nil before its first delivery) and `lag`.
 fn read_and_left(
     group: &Group<'_>,
     last: EntryId,

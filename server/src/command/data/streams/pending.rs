@@ -1,4 +1,4 @@
-//! What the consumers of a group were given and have not acknowledged: it is shown, settled, and given to others.
+//! `XPENDING`, `XACK`, `XCLAIM` and `XAUTOCLAIM`: list, acknowledge and transfer a group's pending entries.
 
 use std::ops::ControlFlow;
 use std::sync::Arc;
@@ -20,17 +20,17 @@ use crate::request::error::{Done, Refused};
 use crate::resp::{Reply, parse_integer};
 
 pub(in crate::command) static COMMANDS: &[Command] = &[
-    on_coordinator("XACK", -4, REMOVE_FAST, ONE_KEY, GROUP, "Entries are done with; says how many.", xack),
+    on_coordinator("XACK", -4, REMOVE_FAST, ONE_KEY, GROUP, "Acknowledges entries, and returns how many.", xack),
     read_on_coordinator(
         "XPENDING",
         -3,
         READ,
         ONE_KEY,
         GROUP,
-        "What a group was given and has not acknowledged.",
+        "Returns a group's delivered but unacknowledged entries.",
         xpending,
     ),
-    on_coordinator("XCLAIM", -6, REMOVE_FAST, ONE_KEY, GROUP, "Gives entries to another consumer.", xclaim)
+    on_coordinator("XCLAIM", -6, REMOVE_FAST, ONE_KEY, GROUP, "Transfers pending entries to a consumer.", xclaim)
         .access(KeyAccess::All(Access::BOTH)),
     on_coordinator(
         "XAUTOCLAIM",
@@ -38,7 +38,7 @@ pub(in crate::command) static COMMANDS: &[Command] = &[
         REMOVE_FAST,
         ONE_KEY,
         GROUP,
-        "Gives a consumer what others have held for long; says where to go on.",
+        "Transfers idle pending entries to a consumer, and returns the id to continue from.",
         xautoclaim,
     )
     .access(KeyAccess::All(Access::BOTH)),
@@ -53,7 +53,7 @@ fn xack(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) ->
     Ok(Reply::count(notes.write(group.key, keys)? as usize))
 }
 
-/// Milliseconds since a time, which the clock of another node may have told.
+/// Returns the milliseconds since a time, or 0 if another node's clock put it in the future.
 pub(super) fn idle(now_ms: u64, at_ms: u64) -> Reply {
     Reply::Integer(now_ms.saturating_sub(at_ms) as i64)
 }
@@ -98,7 +98,7 @@ fn xpending(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>
     Ok(Reply::Array(pending))
 }
 
-/// How many entries a group has not acknowledged, the first and the last of them, and how many each consumer holds.
+/// Returns the number of pending entries, the first and last id, and the number for each consumer.
 fn summary(group: &Group<'_>, keys: &Keys<'_, '_>) -> Done {
     let (mut ends, mut held) = (None, std::collections::BTreeMap::<Vec<u8>, usize>::new());
     group.deliveries(EntryId::MIN, keys, &mut |id, delivery| {
@@ -116,18 +116,18 @@ fn summary(group: &Group<'_>, keys: &Keys<'_, '_>) -> Done {
     Ok(Reply::Array([Reply::count(count)].into_iter().chain(ends).chain([Reply::Array(each.collect())]).collect()))
 }
 
-/// What becomes of a delivery that somebody else takes over.
+/// The options for transferring a pending entry.
 struct Claim {
     at_ms: u64,
-    /// How often it counts as given; nothing: once more, or as often.
+    /// The new delivery count. With `None` it grows by one, or stays the same for `JUSTID`.
     times: Option<u64>,
-    /// Is it made where there is none?
+    /// `FORCE`: claim an entry that is not pending.
     forces: bool,
-    /// Are only ids told? Then it does not count as given.
+    /// `JUSTID`: return only ids, and do not count a delivery.
     ids_only: bool,
 }
 
-/// The least time that a delivery must have lain idle, in milliseconds.
+/// Parses `min-idle-time`, in milliseconds.
 fn least_idle(arguments: &Arguments<'_>, what: &str) -> Result<u64, Refused> {
     let ms = parse_integer(arguments.get(4))
         .ok_or_else(|| Refused::from(Reply::error(format!("ERR Invalid min-idle-time argument for {what}"))))?;
@@ -181,7 +181,7 @@ fn xclaim(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) 
         let delivery = group.delivery(id, keys)?;
         let is_ripe = |delivery: &Delivery| now_ms.saturating_sub(delivery.at_ms) >= least_ms;
         let Some(entry) = entry(id, group.key, keys)? else {
-            // What is gone needs nobody to acknowledge it.
+            // A removed entry needs no acknowledgement.
             if delivery.is_some() {
                 notes.settled(group.name, id);
             }
@@ -203,7 +203,7 @@ fn xclaim(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) 
     Ok(Reply::Array(claimed))
 }
 
-/// Notes that an entry is a consumer's now, and gives what that one is told.
+/// Records that an entry now belongs to `consumer`, and returns its part of the reply.
 fn take_over(
     id: EntryId,
     entry: Reply,
@@ -244,7 +244,7 @@ fn xautoclaim(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Nod
     let group = group_of(arguments, keys, node)?.ok_or_else(|| no_such_group(&named))?;
     let names = group.key.len() + group.name.len() + arguments.get(3).len();
     count = count.min(CELLS_TIMES_KEY_BYTES / names.max(1)).max(1);
-    // So many are looked at, as in Redis, however few of them are ripe.
+    // Examine at most ten times `count` entries, as Redis does, however few are idle.
     let (mut seen, mut next) = (Vec::new(), None);
     group.deliveries(from, keys, &mut |id, delivery| {
         if seen.len() >= count.saturating_mul(10) {

@@ -1,4 +1,4 @@
-//! XADD, XTRIM and XDEL: which id an entry is given, and which entries go.
+//! `XADD`, `XTRIM` and `XDEL`: assign ids to new entries, and remove entries.
 
 use std::ops::ControlFlow;
 use std::sync::Arc;
@@ -13,16 +13,16 @@ use crate::request::arguments::Arguments;
 use crate::request::error::{Done, Refused};
 use crate::resp::Reply;
 
-/// Which entries are to go.
+/// The entries that a trim removes.
 #[derive(Clone, Copy)]
 enum Trim {
-    /// All but so many.
+    /// All but the newest this many.
     MaxLen(u64),
-    /// Those before this one.
+    /// All before this id.
     MinId(EntryId),
 }
 
-/// `MAXLEN|MINID [=|~] threshold [LIMIT count]` from a place on; the place behind it, and how many may go at most.
+/// Parses `MAXLEN|MINID [=|~] threshold [LIMIT count]` at `at`. Also returns the limit and the next position.
 fn trim_options(arguments: &Arguments<'_>, at: usize) -> Result<(Trim, u64, usize), Refused> {
     let (mut next, mut is_about) = (at + 1, false);
     if next + 1 < arguments.len() && (arguments.is(next, "=") || arguments.is(next, "~")) {
@@ -76,7 +76,7 @@ fn trim(keys: &mut Keys<'_, '_>, key: &[u8], what: Trim, limit: u64) -> Result<u
     Ok(count)
 }
 
-/// The id that XADD is to give.
+/// The id argument of `XADD`.
 enum WantedId {
     /// `*`
     Next,
@@ -129,7 +129,7 @@ pub(super) fn xadd(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Ar
     if count == 0 && !makes && group::groups(key, keys)?.is_empty() {
         return Ok(Reply::Null);
     }
-    // What was removed is passed by, unless somebody was given it: he would not be given a new entry with that id.
+    // The id of a removed entry may be reused, unless a group has read it: that group would skip the new entry.
     let last = if count == 0 { None } else { last_id(keys, key)? };
     let last = last.max(group::last_given(key, keys)?);
     let among = (node.view().members.current().count() > 1).then_some(node.id);
