@@ -1,8 +1,8 @@
-//! `cargo bench -p causal --bench instructions`: instructions per operation, counted by `valgrind --tool=callgrind`
-//! (Debian's package valgrind): the same on a busy machine as on a quiet one.
+//! Counts instructions per operation with `valgrind --tool=callgrind` (Debian package `valgrind`). The counts do not
+//! depend on machine load. Run `cargo bench -p causal --bench instructions`.
 //!
-//! Each operation runs 1,000 and 3,000 times in a process of its own; the difference by 2,000 is one operation,
-//! without start-up and inputs.
+//! Each operation runs 1,000 and 3,000 times in separate processes. The difference divided by 2,000 is the cost of one
+//! operation, excluding start-up and input construction.
 
 use std::hint::black_box;
 use std::process::Command;

@@ -1,5 +1,5 @@
-//! `cargo bench -p causal --bench kernel`: every operation of the kernel at 3, 16, 64 and 1,024 actors, and the hole
-//! workload, by criterion.
+//! Criterion benchmarks of every kernel operation at 3, 16, 64 and 1,024 actors, and of inserts after a gap. Run `cargo
+//! bench -p causal --bench kernel`.
 
 use std::hint::black_box;
 
@@ -8,7 +8,7 @@ use criterion::{BatchSize, BenchmarkId, Criterion, Throughput, criterion_group, 
 
 const ACTORS: [u64; 4] = [3, 16, 64, 1_024];
 
-/// A set `actors` have written in turn, and two that have gone on from it apart.
+/// Returns a set that `actors` actors wrote in turn, and two copies that then diverged.
 fn dense(actors: u64) -> [DvvSet<u64, u64>; 3] {
     let mut base = DvvSet::new();
     for actor in 0..actors {
@@ -87,7 +87,7 @@ fn clocks_and_tokens(criterion: &mut Criterion) {
     group.finish();
 }
 
-/// One dot lost, then so many in order: constant time for each.
+/// Inserts consecutive dots after one missing dot. Each insert should take constant time.
 fn hole(criterion: &mut Criterion) {
     let mut group = criterion.benchmark_group("hole");
     for dots in [1_000, 10_000, 100_000] {

@@ -1,18 +1,18 @@
-//! Notes that several devices keep, offline as long as they like, and exchange through a shared folder: a USB stick,
-//! a synchronised directory, a mail attachment. No server, no clock, no order of exchanges.
+//! An offline notes app. Devices exchange state through a shared folder, such as a USB stick, a synchronised directory
+//! or a mail attachment. It needs no server or clock, and exchanges can happen in any order.
 //!
 //! ```text
-//! notes DEVICE-DIR write TITLE TEXT        replaces what this device shows for TITLE
-//! notes DEVICE-DIR show                    every note; what was written concurrently stands side by side
-//! notes DEVICE-DIR remove TITLE            removes what this device shows for TITLE
-//! notes DEVICE-DIR sync SHARED-DIR         takes in what the others left there, leaves this device's state there
+//! notes DEVICE-DIR write TITLE TEXT        replace the versions of TITLE on this device
+//! notes DEVICE-DIR show                    print every note, with all concurrent versions
+//! notes DEVICE-DIR remove TITLE            remove the versions of TITLE on this device
+//! notes DEVICE-DIR sync SHARED-DIR         merge the other devices' states and store this device's
 //! ```
-//! A device's directory holds `notes`, its whole state, replaced by rename after fsync, so that a crash leaves the old
-//! or the new one; and `lock`, so that one command runs at a time.
+//! A device's directory has two files. `notes` holds the whole state and is replaced by fsync and rename, so a crash
+//! leaves the old or the new state. `lock` lets one command run at a time.
 //!
-//! Each run that writes does so under a name of its own, a fresh UUID: whatever is restored from a backup or copied, no
-//! dot is ever given twice. (An app that stays open takes one per start. One that cannot afford 18 bytes for each keeps
-//! a durable counter: see `causal::Lease`.)
+//! Each process that writes uses a fresh UUID as its actor, so restoring or copying a directory never reuses a dot. A
+//! long-running app takes one UUID per start. An app that cannot afford 18 bytes for each can keep a durable counter:
+//! see `causal::Lease`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::error::Error;
@@ -26,8 +26,7 @@ use uuid::Uuid;
 
 type Note = Siblings<Uuid, String>;
 
-/// All notes of one device, and every dot it has taken in. A note that was removed is not stored at all: the clock
-/// remembers that it was there.
+/// A device's notes and node clock. Removed notes need no tombstone, because the clock covers their dots.
 #[derive(Default, Serialize, Deserialize)]
 struct Notes {
     clock: NodeClock<Uuid>,
@@ -47,7 +46,7 @@ impl Notes {
         }
     }
 
-    /// All or nothing: two payloads under one dot stop it before anything is changed.
+    /// Merges another device's state. If a dot has two payloads, it fails and changes nothing.
     fn take_in(&mut self, other: &Notes) -> Result<(), DoubleSpentDot<Uuid>> {
         let titles: BTreeSet<&String> = self.notes.keys().chain(other.notes.keys()).collect();
         let merged = titles.into_iter().map(|title| {
@@ -70,7 +69,7 @@ fn replace(path: &Path, bytes: &[u8]) -> io::Result<()> {
     path.parent().map_or(Ok(()), |folder| fs::File::open(folder)?.sync_all())
 }
 
-/// The state in a file; nothing yet if there is none. Whatever is not a state is an error.
+/// Loads the state from a file. A missing file is an empty state; an invalid file is an error.
 fn load(path: &Path) -> Result<Notes, Box<dyn Error>> {
     let bytes = match fs::read(path) {
         Err(e) if e.kind() == io::ErrorKind::NotFound => return Ok(Notes::default()),
@@ -92,7 +91,8 @@ fn write(notes: &mut Notes, title: &str, text: &str) -> Result<(), Box<dyn Error
     Ok(())
 }
 
-/// Files that are no state, half-copied ones say, are named and left out.
+/// Merges the states in `shared` and stores this device's there. Reports and skips invalid files, such as partial
+/// copies.
 fn sync(notes: &mut Notes, own: &OsStr, shared: &Path) -> Result<(), Box<dyn Error>> {
     fs::create_dir_all(shared)?;
     for entry in fs::read_dir(shared)? {

@@ -1,8 +1,7 @@
-//! Actors: who may name events. An actor is any ordered value; one that travels in bytes also has a byte form.
+//! Actors, the writers that name events. Any ordered value is an actor; [`ActorBytes`] adds an encoding.
 //!
-//! Invariant the rest of the crate rests on: one actor is one sequential writer. A process that may have lost
-//! what it wrote (crash, restored backup, copied disk) must come back under another actor: see
-//! [`Minter`](crate::Minter).
+//! The crate assumes that each actor is one sequential writer. A process that may have lost its own writes (crash,
+//! restored backup, copied disk) must continue as a new actor: see [`Minter`](crate::Minter).
 
 use alloc::boxed::Box;
 use alloc::string::String;
@@ -17,10 +16,10 @@ pub trait Actor: Ord + Clone {}
 
 impl<T: Ord + Clone> Actor for T {}
 
-/// An actor with a canonical byte form: equal actors have equal bytes, and only those bytes decode to them.
+/// An actor with a canonical encoding: equal actors have equal bytes, and only those bytes decode to them.
 ///
-/// Given for unsigned integers (big endian, their full width), byte arrays, UUIDs (feature `uuid`), texts of at most
-/// [`MAX_TEXT_ACTOR_BYTES`] (length, then UTF-8) and [`Incarnation`]s of these (node, then number). For one's own:
+/// Implemented for unsigned integers (big endian, full width), byte arrays, UUIDs (feature `uuid`), strings of at most
+/// [`MAX_TEXT_ACTOR_BYTES`] (length, then UTF-8) and [`Incarnation`]s of these (node, then number). For a custom type:
 ///
 /// ```
 /// use causal::{ActorBytes, CausalContext, DecodeError, Dot, Reader};
@@ -43,7 +42,7 @@ impl<T: Ord + Clone> Actor for T {}
 pub trait ActorBytes: Actor {
     /// Appends this actor's bytes.
     fn write(&self, out: &mut Vec<u8>);
-    /// Takes an actor off the front.
+    /// Reads one actor.
     ///
     /// # Errors
     /// [`DecodeError`] if the bytes end early or are not the canonical form.
@@ -84,17 +83,18 @@ impl ActorBytes for uuid::Uuid {
     }
 }
 
-/// A text that is an actor has at most so many bytes: each live dot holds a copy of its actor, so that without a limit
-/// a few bytes could ask for very much memory.
+/// The maximum length of a string actor, in bytes.
+///
+/// Each live dot holds a copy of its actor, so without a limit a small input could cause a very large allocation.
 pub const MAX_TEXT_ACTOR_BYTES: usize = 128;
 
 macro_rules! texts {
     ($($text:ty),*) => {$(
         /// # Panics
-        /// On writing a text of more than [`MAX_TEXT_ACTOR_BYTES`].
+        /// When encoding a string longer than [`MAX_TEXT_ACTOR_BYTES`].
         impl ActorBytes for $text {
             fn write(&self, out: &mut Vec<u8>) {
-                assert!(self.len() <= MAX_TEXT_ACTOR_BYTES, "an actor's text has at most 128 bytes");
+                assert!(self.len() <= MAX_TEXT_ACTOR_BYTES, "a string actor must be at most 128 bytes long");
                 put_varint(self.len() as u64, out);
                 out.extend_from_slice(self.as_bytes());
             }

@@ -1,4 +1,4 @@
-//! A small sorted map from actors: what version vectors, contexts and DVV sets are made of.
+//! A small sorted map keyed by actor. Version vectors, contexts and DVV sets are built on it.
 //!
 //! Invariant: actors strictly ascend, so that equal maps have equal representations. Up to four actors need no
 //! heap. Merging walks both sides once when they hold the same actors (the common case) and searches ahead
@@ -10,9 +10,9 @@ use smallvec::SmallVec;
 
 use crate::{Actor, Causality};
 
-/// How many actors fit inline.
+/// The number of actors stored inline.
 const INLINE: usize = 4;
-/// Up to how many new actors are inserted one by one; beyond, the map is rebuilt in one pass.
+/// Up to this many new actors are inserted one by one; with more, the map is rebuilt in one pass.
 const FEW: usize = 4;
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -49,7 +49,7 @@ impl<A: Actor, T> ActorMap<A, T> {
         self.position(actor).ok().map(|at| &mut self.entries[at].1)
     }
 
-    /// The value of `actor`, made with `fresh` if there is none yet.
+    /// Returns the value of `actor`, inserting `fresh()` if it has none.
     pub(crate) fn entry(&mut self, actor: A, fresh: impl FnOnce() -> T) -> &mut T {
         let at = self.position(&actor).unwrap_or_else(|at| {
             self.entries.insert(at, (actor, fresh()));
@@ -58,7 +58,7 @@ impl<A: Actor, T> ActorMap<A, T> {
         &mut self.entries[at].1
     }
 
-    /// Appends an actor; says no, and changes nothing, unless it comes after all that are there.
+    /// Appends an actor. Returns `false` and changes nothing unless it sorts after all existing actors.
     pub(crate) fn push(&mut self, actor: A, value: T) -> bool {
         let ascends = self.entries.last().is_none_or(|(last, _)| *last < actor);
         if ascends {
@@ -67,7 +67,7 @@ impl<A: Actor, T> ActorMap<A, T> {
         ascends
     }
 
-    /// Brings in every actor of `other`: `both` where it is here already, `fresh` where it is not.
+    /// Merges `other` in, calling `both` for actors in both maps and `fresh` for new ones.
     #[inline]
     pub(crate) fn merge<U>(
         &mut self,
@@ -88,7 +88,7 @@ impl<A: Actor, T> ActorMap<A, T> {
         }
     }
 
-    /// [`Self::merge`] from the first place on where the actors differ.
+    /// Continues [`Self::merge`] from the first index at which the actors differ.
     #[inline(never)]
     fn merge_from<U>(
         &mut self,
@@ -134,7 +134,7 @@ impl<A: Actor, T> ActorMap<A, T> {
         self.entries = merged;
     }
 
-    /// Does `holds` say yes for every actor of `other`, given what is here (if anything) and there?
+    /// Returns whether `holds(our value, their value)` is true for every actor of `other`.
     pub(crate) fn all_of<U>(&self, other: &ActorMap<A, U>, mut holds: impl FnMut(Option<&T>, &U) -> bool) -> bool {
         let mut at = 0;
         other.entries.iter().all(|(actor, theirs)| match self.search_from(at, actor) {
@@ -149,8 +149,8 @@ impl<A: Actor, T> ActorMap<A, T> {
         })
     }
 
-    /// The order of two maps none of whose values are empty, from that of their values: is left within right, is
-    /// right within left? More actors are never within fewer.
+    /// Compares two maps that have no empty values. `order` returns (left within right, right within left) for two
+    /// values. A map is never within one that has fewer actors.
     #[inline]
     pub(crate) fn compare(&self, other: &Self, order: impl Fn(&T, &T) -> (bool, bool)) -> Causality {
         let (left, right) = (self.entries.as_slice(), other.entries.as_slice());

@@ -1,4 +1,4 @@
-//! How two states or histories stand to each other.
+//! The result of comparing two states or histories.
 
 /// The outcome of a comparison in a partial order.
 ///
@@ -7,7 +7,7 @@
 pub enum Causality {
     /// The left side is strictly in the past of the right one.
     Before,
-    /// Both are the same.
+    /// The two sides are equal.
     Equal,
     /// The right side is strictly in the past of the left one.
     After,
@@ -16,7 +16,7 @@ pub enum Causality {
 }
 
 impl Causality {
-    /// From the two halves of the order: is left within right, is right within left?
+    /// Builds the result from the two inclusion tests.
     #[must_use]
     pub fn from_inclusions(left_within_right: bool, right_within_left: bool) -> Self {
         match (left_within_right, right_within_left) {

@@ -1,4 +1,4 @@
-//! Bytes: minimal varints, a bounded reader, and the canonical form of contexts and DVV sets.
+//! The canonical encoding of contexts and DVV sets, with minimal varints and a bounds-checked reader.
 //!
 //! ```text
 //! bytes    = header:1 | body                                header = version 1 << 4 | kind
@@ -7,11 +7,11 @@
 //! runs     = one or more (head:varint [, length-2:varint])  head = gap << 2 | more << 1 | single
 //! value    = length:varint, bytes
 //! ```
-//! Actors strictly ascend. `gap` is the number of counters left out since the end of the run before (the first
-//! run: since 0), `more` says that another run of this actor follows, `single` that the run has one counter. Live
-//! dots come newest first; `skipped` is the number of counters left out since the one before (the first: since
-//! the actor's greatest). Equal states are equal bytes, whichever form holds them, and any other bytes for the same
-//! state are refused. The whole of it for other languages: `FORMAT.md`, with test vectors.
+//! Actors strictly ascend. `gap` is the number of counters skipped since the previous run (for the first run, since 0),
+//! `more` means that another run of this actor follows, and `single` that the run has one counter. Live dots come
+//! newest first; `skipped` is the number of counters skipped since the previous one (for the first, since the actor's
+//! greatest). Equal states have equal bytes in every representation, and decoders reject any other encoding of a state.
+//! `FORMAT.md` has the full specification and test vectors.
 
 use alloc::vec::Vec;
 use core::fmt;
@@ -25,35 +25,35 @@ const VERSION: u8 = 1;
 const CONTEXT: u8 = 1;
 const SET: u8 = 2;
 
-/// Bytes that were refused: where, and why.
+/// A decoding error, with its position and reason.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct DecodeError {
-    /// The byte, counted from 0, where what was refused begins.
+    /// The zero-based offset of the rejected item.
     pub offset: usize,
-    /// Why.
+    /// The reason for rejecting it.
     pub reason: Reason,
 }
 
-/// Why bytes were refused.
+/// The reason for a [`DecodeError`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Reason {
-    /// The bytes end before what they announce.
+    /// The input ends within an item.
     Truncated,
-    /// The same value has another, shorter or ordered form: only that one is accepted.
+    /// The value has a shorter or sorted encoding, and only that one is accepted.
     NotCanonical,
-    /// A number does not fit.
+    /// A number is out of range.
     Overflow,
-    /// Text that is not UTF-8.
+    /// A string is not valid UTF-8.
     NotText,
-    /// A value under a dot that the set has never seen.
+    /// A value's dot is outside the set's context.
     NotSeen,
-    /// A state with gaps where the form without is wanted.
+    /// The state has gaps, but the requested type cannot represent them.
     HasGaps,
-    /// Made by a newer release, or not by us at all: the first byte.
+    /// The first byte, given here, has an unknown version: the input is from a newer release or in another format.
     UnknownVersion(u8),
-    /// A context where a set is wanted, or the other way round: the first byte.
+    /// The first byte, given here, marks a context where a set was expected, or the reverse.
     OtherKind(u8),
-    /// Bytes that do not match their checksum.
+    /// The checksum does not match.
     Damaged,
 }
 
@@ -63,13 +63,13 @@ impl fmt::Display for Reason {
             Reason::Truncated => "the bytes end too early",
             Reason::NotCanonical => "the bytes are not in canonical form",
             Reason::Overflow => "a number is too large",
-            Reason::NotText => "a text is not UTF-8",
+            Reason::NotText => "a string is not valid UTF-8",
             Reason::NotSeen => "a value has a dot that was never seen",
             Reason::Damaged => "the bytes do not match their checksum",
-            Reason::HasGaps => "the counters have gaps, and the form without gaps is wanted",
-            Reason::UnknownVersion(byte) => return write!(f, "byte {byte:#04x} is no version this release knows (1)"),
+            Reason::HasGaps => "the counters have gaps, which this type cannot represent",
+            Reason::UnknownVersion(byte) => return write!(f, "byte {byte:#04x} has an unknown version (expected 1)"),
             Reason::OtherKind(byte) => {
-                return write!(f, "byte {byte:#04x} announces something else than was asked for");
+                return write!(f, "byte {byte:#04x} marks a different type than expected");
             }
         })
     }
@@ -83,29 +83,29 @@ impl fmt::Display for DecodeError {
 
 impl core::error::Error for DecodeError {}
 
-/// Reads from the front of a slice; never beyond it.
+/// A bounds-checked cursor over a byte slice.
 #[derive(Debug)]
 pub struct Reader<'a> {
     bytes: &'a [u8],
     next: usize,
-    /// Where what was read last begins: errors name it.
+    /// The offset of the last item read, for errors.
     item: usize,
 }
 
 impl<'a> Reader<'a> {
-    /// A reader of all of `bytes`.
+    /// Creates a reader at the start of `bytes`.
     #[must_use]
     pub fn new(bytes: &'a [u8]) -> Self {
         Self { bytes, next: 0, item: 0 }
     }
 
-    /// The error that what was read last is refused for `reason`.
+    /// Returns an error that rejects the last item read for `reason`.
     #[must_use]
     pub fn refuse(&self, reason: Reason) -> DecodeError {
         DecodeError { offset: self.item, reason }
     }
 
-    /// The next `count` bytes.
+    /// Reads `count` bytes.
     ///
     /// # Errors
     /// [`Reason::Truncated`] if fewer are left.
@@ -116,7 +116,7 @@ impl<'a> Reader<'a> {
         Ok(taken)
     }
 
-    /// The next `N` bytes as an array.
+    /// Reads `N` bytes as an array.
     ///
     /// # Errors
     /// [`Reason::Truncated`] if fewer are left.
@@ -127,7 +127,7 @@ impl<'a> Reader<'a> {
         Ok(*taken)
     }
 
-    /// A minimal LEB128 number.
+    /// Reads a minimal LEB128 number.
     ///
     /// # Errors
     /// [`DecodeError`] if it ends early, is longer than needed, or exceeds 64 bits.
@@ -150,17 +150,17 @@ impl<'a> Reader<'a> {
         Err(self.refuse(Reason::Overflow))
     }
 
-    /// Bytes that follow their length.
+    /// Reads a byte string prefixed by its varint length.
     ///
     /// # Errors
-    /// [`DecodeError`] if they end early.
+    /// [`DecodeError`] if the length is invalid or the input ends early.
     pub fn counted(&mut self) -> Result<&'a [u8], DecodeError> {
         let length = self.varint()?;
         let length = usize::try_from(length).map_err(|_| self.refuse(Reason::Truncated))?;
         self.take(length)
     }
 
-    /// What is left.
+    /// Returns the unread bytes.
     #[must_use]
     pub fn rest(&self) -> &'a [u8] {
         &self.bytes[self.next..]
@@ -219,7 +219,7 @@ fn read_runs(from: &mut Reader<'_>) -> Result<IntervalSet, DecodeError> {
     }
 }
 
-/// How many actors there are to read.
+/// The number of actors to read.
 #[derive(Clone, Copy)]
 pub(crate) enum Actors {
     #[cfg(feature = "token")]
@@ -228,7 +228,7 @@ pub(crate) enum Actors {
 }
 
 impl Actors {
-    /// Is there another one?
+    /// Returns whether another actor follows, and counts it.
     fn next(&mut self, from: &Reader<'_>) -> bool {
         match self {
             Actors::UntilTheEnd => !from.rest().is_empty(),
@@ -243,7 +243,7 @@ impl Actors {
     }
 }
 
-/// Actors, ascending; what follows each is read by `rest`.
+/// Reads ascending actors with their runs. `rest` reads the data that follows each actor's runs.
 fn read_actors<A: ActorBytes>(
     from: &mut Reader<'_>,
     mut actors: Actors,
@@ -266,7 +266,7 @@ fn read_actors<A: ActorBytes>(
 }
 
 impl<A: ActorBytes> CausalContext<A> {
-    /// The canonical bytes: equal contexts, equal bytes.
+    /// Returns the canonical encoding. Equal contexts have equal bytes.
     #[must_use]
     pub fn to_bytes(&self) -> Vec<u8> {
         let mut out = Vec::with_capacity(64);
@@ -275,7 +275,7 @@ impl<A: ActorBytes> CausalContext<A> {
         out
     }
 
-    /// The context with these bytes. Allocates in proportion to them, whatever they announce.
+    /// Decodes a context. Allocation is proportional to the input size, whatever lengths the input declares.
     ///
     /// # Errors
     /// [`DecodeError`] for anything but the canonical bytes of a context.
@@ -297,15 +297,15 @@ impl<A: ActorBytes> CausalContext<A> {
     }
 }
 
-/// The bytes are those of the same history as a [`CausalContext`].
+/// A vector is encoded as the equivalent [`CausalContext`].
 impl<A: ActorBytes> VersionVector<A> {
-    /// The canonical bytes: equal histories, equal bytes.
+    /// Returns the canonical encoding. Equal vectors have equal bytes.
     #[must_use]
     pub fn to_bytes(&self) -> Vec<u8> {
         CausalContext::from(self).to_bytes()
     }
 
-    /// The vector with these bytes.
+    /// Decodes a version vector.
     ///
     /// # Errors
     /// [`DecodeError`] for anything but the canonical bytes of a history without gaps.
@@ -349,9 +349,9 @@ fn read_live<A: Actor, V: ValueBytes>(
     Ok(())
 }
 
-/// The bytes of a set do not tell which form held it.
+/// All representations of a set share this encoding.
 impl<A: ActorBytes, V: ValueBytes> Siblings<A, V> {
-    /// The canonical bytes: equal states, equal bytes, so that they can be hashed or serve as an `ETag`.
+    /// Returns the canonical encoding. Equal states have equal bytes, so the result can be hashed or used as an `ETag`.
     #[must_use]
     pub fn to_bytes(&self) -> Vec<u8> {
         let mut out = Vec::with_capacity(64);
@@ -370,7 +370,7 @@ impl<A: ActorBytes, V: ValueBytes> Siblings<A, V> {
         out
     }
 
-    /// The state with these bytes. Allocates in proportion to them, whatever they announce.
+    /// Decodes a set. Allocation is proportional to the input size, whatever lengths the input declares.
     ///
     /// # Errors
     /// [`DecodeError`] for anything but the canonical bytes of a set.
@@ -388,15 +388,15 @@ impl<A: ActorBytes, V: ValueBytes> Siblings<A, V> {
     }
 }
 
-/// The bytes are those of the same state as [`Siblings`].
+/// A set is encoded as the equivalent [`Siblings`].
 impl<A: ActorBytes, V: ValueBytes + Clone> DvvSet<A, V> {
-    /// The canonical bytes: equal states, equal bytes.
+    /// Returns the canonical encoding. Equal states have equal bytes.
     #[must_use]
     pub fn to_bytes(&self) -> Vec<u8> {
         self.to_siblings().to_bytes()
     }
 
-    /// The set with these bytes.
+    /// Decodes a set without gaps.
     ///
     /// # Errors
     /// [`DecodeError`] for anything but the canonical bytes of a set without gaps.
@@ -406,15 +406,15 @@ impl<A: ActorBytes, V: ValueBytes + Clone> DvvSet<A, V> {
     }
 }
 
-/// The bytes are those of the same state as [`Siblings`].
+/// A set is encoded as the equivalent [`Siblings`].
 impl<A: ActorBytes, V: ValueBytes + Clone> Versions<A, V> {
-    /// The canonical bytes: equal states, equal bytes.
+    /// Returns the canonical encoding. Equal states have equal bytes.
     #[must_use]
     pub fn to_bytes(&self) -> Vec<u8> {
         self.to_siblings().to_bytes()
     }
 
-    /// The state with these bytes.
+    /// Decodes a set.
     ///
     /// # Errors
     /// [`DecodeError`] for anything but the canonical bytes of a set.

@@ -1,14 +1,14 @@
-//! A causal history that may have gaps: what a replica, a reader or a delta has really seen.
+//! Causal contexts: the exact set of dots that a replica, reader or delta has seen, including gaps.
 //!
-//! Canonical: actors strictly ascend, no actor has an empty set, each set is canonical; so equal histories are
-//! equal bytes. A context never claims an event that was not seen: this is what keeps a write from deleting
-//! values its writer never read.
+//! The representation is canonical: actors strictly ascend and each has a non-empty, canonical set, so equal histories
+//! have equal bytes. A context never includes an unseen event, so a write cannot delete values that its writer did not
+//! read.
 
 use crate::actor_map::ActorMap;
 use crate::interval_set::IN_RANGE;
 use crate::{Actor, Causality, Dot, IntervalSet, MAX_COUNTER, Run, VersionVector};
 
-/// A set of dots: per actor, the counters seen, as runs. Up to four actors without gaps need no heap.
+/// A set of dots, stored as intervals of counters per actor. Up to four actors without gaps need no heap.
 ///
 /// ```
 /// use causal::{CausalContext, Dot};
@@ -30,68 +30,67 @@ impl<A> Default for CausalContext<A> {
 }
 
 impl<A: Actor> CausalContext<A> {
-    /// Nothing seen.
+    /// Creates an empty context.
     #[must_use]
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// Has nothing been seen?
+    /// Returns whether the context is empty.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.entries.is_empty()
     }
 
-    /// How many dots; stays at the end of its range. O(runs).
+    /// Returns the number of dots, saturating at `u64::MAX`. O(runs).
     #[must_use]
     pub fn len(&self) -> u64 {
         self.entries.iter().fold(0, |sum, (_, set)| set.len().saturating_add(sum))
     }
 
-    /// Per actor, ascending, the counters seen.
+    /// Iterates over the actors in ascending order, each with its counters.
     pub fn iter(&self) -> impl ExactSizeIterator<Item = (&A, &IntervalSet)> + '_ {
         self.entries.iter()
     }
 
-    /// Every run with its actor, ascending.
+    /// Iterates over the intervals in ascending order, each with its actor.
     pub fn runs(&self) -> impl Iterator<Item = (&A, Run)> + '_ {
         self.iter().flat_map(|(actor, set)| set.runs().iter().map(move |run| (actor, *run)))
     }
 
-    /// Every dot, ascending. O(dots): for small contexts.
+    /// Iterates over the dots in ascending order. O(dots), so meant for small contexts.
     pub fn dots(&self) -> impl Iterator<Item = Dot<A>> + '_ {
         self.iter().flat_map(|(actor, set)| set.iter().map(|counter| Dot { actor: actor.clone(), counter }))
     }
 
-    /// The counters seen of one actor, if any. O(log actors).
+    /// Returns the counters of `actor`, if it has any. O(log actors).
     #[must_use]
     pub fn of(&self, actor: &A) -> Option<&IntervalSet> {
         self.entries.get(actor)
     }
 
-    /// The greatest counter seen of `actor`, 0 if none.
+    /// Returns the greatest counter of `actor`, or 0.
     #[must_use]
     pub fn max(&self, actor: &A) -> u64 {
         self.of(actor).map_or(0, IntervalSet::max)
     }
 
-    /// Has this event been seen? O(log actors + log runs).
+    /// Returns whether the context contains `dot`. O(log actors + log runs).
     #[must_use]
     pub fn contains(&self, dot: &Dot<A>) -> bool {
         self.of(&dot.actor).is_some_and(|set| set.contains(dot.counter))
     }
 
-    /// Sees one event; says whether it was new. O(log actors + log runs) for the next dot of an actor, O(runs) at
-    /// worst.
+    /// Adds a dot and returns whether it was new. O(log actors + log runs) for an actor's next dot, O(runs) at worst.
     ///
     /// # Panics
-    /// If the dot's counter is 0 or beyond [`MAX_COUNTER`]: it names no event.
+    /// If the counter is 0 or greater than [`MAX_COUNTER`].
     pub fn insert(&mut self, dot: Dot<A>) -> bool {
         assert!((1..=MAX_COUNTER).contains(&dot.counter), "{IN_RANGE}");
         self.entries.entry(dot.actor, IntervalSet::new).insert(dot.counter)
     }
 
-    /// Sees a run of one actor's events. O(log actors + runs).
+    /// Adds an interval of one actor's counters. O(log actors + runs).
     ///
     /// # Panics
     /// If the run is empty, starts at 0, or ends beyond [`MAX_COUNTER`].
@@ -100,9 +99,11 @@ impl<A: Actor> CausalContext<A> {
         self.entries.entry(actor, IntervalSet::new).insert_run(run);
     }
 
-    /// This context and one dot more. With the dot of a write and what its writer had read it is the *own-write
-    /// context*: what that writer may replace with its next write. The whole [context](crate::Siblings::context)
-    /// of the place would also name siblings the writer has never read.
+    /// Returns a copy of this context with `dot` added.
+    ///
+    /// The context that a writer read plus the dot of its write is the *own-write context*: the dots that its next
+    /// write may replace. The place's whole [context](crate::Siblings::context) would also cover siblings that the
+    /// writer never read.
     #[must_use]
     pub fn with(&self, dot: Dot<A>) -> Self {
         let mut context = self.clone();
@@ -110,18 +111,18 @@ impl<A: Actor> CausalContext<A> {
         context
     }
 
-    /// Sees everything `other` has seen (*merge*). O(runs of both).
+    /// Adds all dots of `other` (*merge*). O(runs of both).
     pub fn union(&mut self, other: &Self) {
         self.entries.merge(&other.entries, IntervalSet::union, IntervalSet::clone);
     }
 
-    /// What this context has seen and `other` has not. O(runs of both).
+    /// Returns the dots that are in this context but not in `other`. O(runs of both).
     #[must_use]
     pub fn minus(&self, other: &Self) -> Self {
         self.with_each(|actor, set| other.of(actor).map_or_else(|| set.clone(), |theirs| set.minus(theirs)))
     }
 
-    /// What both have seen. O(runs of both).
+    /// Returns the dots that are in both contexts. O(runs of both).
     #[must_use]
     pub fn intersection(&self, other: &Self) -> Self {
         self.with_each(|actor, set| other.of(actor).map_or_else(IntervalSet::new, |theirs| set.intersection(theirs)))
@@ -138,26 +139,26 @@ impl<A: Actor> CausalContext<A> {
         some
     }
 
-    /// For callers whose actors ascend and whose sets are not empty; says whether they do.
+    /// Appends an actor with a non-empty set. Returns `false` unless it sorts after all existing actors.
     pub(crate) fn push(&mut self, actor: A, set: IntervalSet) -> bool {
         debug_assert!(!set.is_empty(), "no entry without a counter");
         self.entries.push(actor, set)
     }
 
-    /// What `other` has seen and this context has not: what to ask `other` for. O(runs of both).
+    /// Returns the dots that are in `other` but not in this context. O(runs of both).
     #[must_use]
     pub fn missing(&self, other: &Self) -> Self {
         other.minus(self)
     }
 
-    /// Has this context seen everything `other` has?
+    /// Returns whether this context contains every dot of `other`.
     #[must_use]
     pub fn covers(&self, other: &Self) -> bool {
         self.entries.all_of(&other.entries, |ours, theirs| ours.is_some_and(|ours| ours.covers(theirs)))
     }
 
-    /// Set inclusion as an order. States are compared by [`Siblings::compare`](crate::Siblings::compare):
-    /// contexts alone cannot tell that a value was removed.
+    /// Compares by set inclusion. To compare states use [`Siblings::compare`](crate::Siblings::compare), because
+    /// contexts alone do not show that a value was removed.
     #[must_use]
     pub fn compare(&self, other: &Self) -> Causality {
         self.entries.compare(&other.entries, |ours, theirs| (theirs.covers(ours), ours.covers(theirs)))

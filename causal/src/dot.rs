@@ -1,13 +1,13 @@
-//! The name of one event.
+//! Dots, the unique names of events.
 
 use core::fmt;
 
-/// The greatest counter a dot may have: two bits are kept for the byte format.
+/// The greatest valid counter. The encoding reserves the other two bits.
 pub const MAX_COUNTER: u64 = (1 << 62) - 1;
 
-/// One event: the `counter`-th of `actor`, counted from 1. A dot names one write for ever.
+/// The name of an event: an actor and its event counter, starting at 1. A dot must never name two writes.
 ///
-/// The derived order (actor, then counter) is for sorting only; it says nothing of causality.
+/// The derived order (actor, then counter) is only for sorting; it is not the causal order.
 ///
 /// ```
 /// use causal::Dot;
@@ -17,18 +17,18 @@ pub const MAX_COUNTER: u64 = (1 << 62) - 1;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub struct Dot<A> {
-    /// Who wrote.
+    /// The writer.
     pub actor: A,
-    /// The how-many-eth event of that actor this is; never 0 in a dot that names an event.
+    /// The event's position among the actor's events, starting at 1.
     #[cfg_attr(feature = "serde", serde(deserialize_with = "read_counter"))]
     pub counter: u64,
 }
 
 impl<A> Dot<A> {
-    /// The `counter`-th event of `actor`.
+    /// Creates the dot of `actor`'s event number `counter`.
     ///
     /// # Panics
-    /// If `counter` is 0 (there is no zeroth event) or beyond [`MAX_COUNTER`].
+    /// If `counter` is 0 or greater than [`MAX_COUNTER`].
     #[must_use]
     pub fn new(actor: A, counter: u64) -> Self {
         assert!((1..=MAX_COUNTER).contains(&counter), "a dot counts from 1 to 2^62 - 1");
@@ -36,7 +36,7 @@ impl<A> Dot<A> {
     }
 }
 
-/// A counter from elsewhere: 1 to [`MAX_COUNTER`], or the dot names no event.
+/// Deserializes a counter, rejecting values outside `1..=MAX_COUNTER`.
 #[cfg(feature = "serde")]
 fn read_counter<'de, D: serde::Deserializer<'de>>(deserializer: D) -> Result<u64, D::Error> {
     let counter = <u64 as serde::Deserialize>::deserialize(deserializer)?;
@@ -53,8 +53,9 @@ impl<A: fmt::Display> fmt::Display for Dot<A> {
     }
 }
 
-/// Two different payloads under one dot: an actor was in use twice, or came back without its past.
-/// Nothing was merged.
+/// The error for a dot that has two different payloads. Nothing was merged.
+///
+/// Either two writers used the same actor, or an actor restarted without its history.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct DoubleSpentDot<A>(pub Dot<A>);
 
@@ -62,7 +63,7 @@ impl<A: fmt::Debug> fmt::Display for DoubleSpentDot<A> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(
             f,
-            "dot ({:?}, {}) names two different writes: the actor is in use twice or was restored from a copy; give it a new incarnation",
+            "dot ({:?}, {}) names two different writes: the actor is in use twice or was restored from a copy; start a new incarnation",
             self.0.actor, self.0.counter
         )
     }

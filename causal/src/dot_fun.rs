@@ -1,7 +1,7 @@
-//! Live dots with their payloads, and the one merge.
+//! Maps from live dots to payloads, and the rule that merges them.
 //!
-//! `join: L = (L1 & L2) + (L1 - C2) + (L2 - C1)`: a dot stays if both sides have it live, or if the side that
-//! does not have it has never seen it. Everything that merges in this project merges by [`DotFun::join`].
+//! `join: L = (L1 & L2) + (L1 - C2) + (L2 - C1)`: a dot stays if it is live on both sides, or if the side that lacks it
+//! has never seen it. [`DotFun::join`] implements this rule.
 
 use alloc::vec::Vec;
 
@@ -9,11 +9,11 @@ use smallvec::SmallVec;
 
 use crate::{Actor, CausalContext, Dot, DoubleSpentDot, VersionVector};
 
-/// A set of events that can be asked for one.
+/// A set of events that supports membership queries.
 pub trait EventSet<A> {
-    /// Has this event been seen?
+    /// Returns whether the set contains `dot`.
     fn contains(&self, dot: &Dot<A>) -> bool;
-    /// The greatest counter seen of `actor`, 0 if none.
+    /// Returns the greatest counter of `actor`, or 0.
     fn max(&self, actor: &A) -> u64;
 }
 
@@ -45,26 +45,26 @@ impl<A: Actor, S: EventSet<A>> EventSet<A> for [&S] {
     }
 }
 
-/// What a merge changed on the side that was merged into.
+/// The changes that a merge made to the receiving side.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct JoinOutcome<A> {
-    /// Dots that are live now and were not.
+    /// Dots that became live.
     pub added: SmallVec<[Dot<A>; 1]>,
-    /// Dots that were live and are not any more.
+    /// Dots that are no longer live.
     pub removed: SmallVec<[Dot<A>; 1]>,
-    /// Was anything seen that had not been, live or not?
+    /// Whether the merge saw any new dot, live or not.
     pub learned: bool,
 }
 
 impl<A> JoinOutcome<A> {
-    /// Did the merge change anything?
+    /// Returns whether the merge changed anything.
     #[must_use]
     pub fn changed(&self) -> bool {
         self.learned || !self.added.is_empty() || !self.removed.is_empty()
     }
 }
 
-/// A finite map from live dots to payloads, dots ascending. One live dot needs no heap.
+/// A map from live dots to payloads, sorted by dot. A single entry needs no heap.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct DotFun<A, V> {
     live: SmallVec<[(Dot<A>, V); 1]>,
@@ -77,47 +77,47 @@ impl<A, V> Default for DotFun<A, V> {
 }
 
 impl<A: Actor, V> DotFun<A, V> {
-    /// Nothing live.
+    /// Creates an empty map.
     #[must_use]
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// Is nothing live?
+    /// Returns whether no dot is live.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.live.is_empty()
     }
 
-    /// How many dots are live.
+    /// Returns the number of live dots.
     #[must_use]
     pub fn len(&self) -> usize {
         self.live.len()
     }
 
-    /// The live dots with their payloads, ascending.
+    /// Iterates over the live dots and their payloads in ascending order.
     pub fn iter(&self) -> impl DoubleEndedIterator<Item = (&Dot<A>, &V)> + ExactSizeIterator + Clone + '_ {
         self.live.iter().map(|(dot, value)| (dot, value))
     }
 
-    /// The live dots, ascending.
+    /// Iterates over the live dots in ascending order.
     pub fn dots(&self) -> impl ExactSizeIterator<Item = &Dot<A>> + Clone + '_ {
         self.live.iter().map(|(dot, _)| dot)
     }
 
-    /// The payload of a live dot.
+    /// Returns the payload of `dot`, if it is live.
     #[must_use]
     pub fn get(&self, dot: &Dot<A>) -> Option<&V> {
         self.position(dot).ok().map(|at| &self.live[at].1)
     }
 
-    /// For callers whose dots strictly ascend.
+    /// Builds a map from entries whose dots strictly ascend.
     pub(crate) fn from_ascending(live: Vec<(Dot<A>, V)>) -> Self {
         debug_assert!(live.is_sorted_by(|(before, _), (after, _)| before < after), "dots ascend");
         Self { live: live.into_iter().collect() }
     }
 
-    /// Adds a live dot, replacing the payload it may have had.
+    /// Inserts a live dot, replacing any payload it had.
     pub fn insert(&mut self, dot: Dot<A>, value: V) {
         match self.position(&dot) {
             Ok(at) => self.live[at].1 = value,
@@ -125,12 +125,12 @@ impl<A: Actor, V> DotFun<A, V> {
         }
     }
 
-    /// Drops every live dot that `seen` contains, and gives them back.
+    /// Removes and returns the live dots that `seen` contains.
     pub fn discard(&mut self, seen: &(impl EventSet<A> + ?Sized)) -> SmallVec<[Dot<A>; 1]> {
         self.retain(|dot, _| !seen.contains(dot))
     }
 
-    /// Keeps the live dots that `keep` wants, and gives back the others.
+    /// Keeps the entries for which `keep` is true, and returns the dots of the others.
     pub fn retain(&mut self, mut keep: impl FnMut(&Dot<A>, &V) -> bool) -> SmallVec<[Dot<A>; 1]> {
         let mut dropped = SmallVec::new();
         self.live.retain(|(dot, value)| {
@@ -143,12 +143,13 @@ impl<A: Actor, V> DotFun<A, V> {
         dropped
     }
 
-    /// The merge. O(values of both, each looked up). `own` and `theirs` are what each side has seen; a side's live dots
-    /// count as seen by it.
+    /// Merges `other` into this map, with a lookup for each value of both.
+    ///
+    /// `own` and `theirs` are the contexts of the two sides. A side's live dots count as part of its context.
     ///
     /// # Errors
-    /// [`DoubleSpentDot`] if one dot has two payloads (payloads that are not equal to themselves, as NaN, always do);
-    /// nothing is changed then.
+    /// [`DoubleSpentDot`] if one dot has two payloads; the map is unchanged. A payload that is not equal to itself,
+    /// such as NaN, counts as two.
     pub fn join(
         &mut self,
         own: &(impl EventSet<A> + ?Sized),
@@ -194,7 +195,7 @@ impl<A: Actor, V> DotFun<A, V> {
 impl<A: Actor, V> FromIterator<(Dot<A>, V)> for DotFun<A, V> {
     fn from_iter<I: IntoIterator<Item = (Dot<A>, V)>>(entries: I) -> Self {
         let mut live: SmallVec<[(Dot<A>, V); 1]> = entries.into_iter().collect();
-        live.sort_by(|(x, _), (y, _)| y.cmp(x)); // stable: of equal dots the last one in is the last of its kind
+        live.sort_by(|(x, _), (y, _)| y.cmp(x)); // stable, so the last entry of a repeated dot wins
         live.reverse();
         live.dedup_by(|(x, _), (y, _)| x == y);
         Self { live }

@@ -1,24 +1,24 @@
 //! Dotted version vectors, one clock per sibling (Preguiça, Baquero, Almeida, Fonte, Gonçalves 2010, 2012).
 //!
-//! A version is the dot of its write and the history its writer had read. `x` is in the past of `y` iff
-//! `y`'s history contains `x`'s dot: one look-up. The kernel of the papers works on the set of versions a
-//! replica holds for a key; [`DvvSet`](crate::DvvSet) is the compressed form of the same.
+//! A version is the dot of a write plus the history that its writer had read. `x` precedes `y` if and only if `y`'s
+//! history contains `x`'s dot, which takes one lookup. The functions here are the papers' kernel operations on the
+//! versions that a replica holds for one key. [`DvvSet`](crate::DvvSet) is the compressed equivalent.
 
 use alloc::vec::Vec;
 
 use crate::{Actor, Causality, Dot, DoubleSpentDot, MAX_COUNTER, MintError, VersionVector};
 
-/// The clock of one version: its own event, and what it had seen.
+/// The clock of one version: its dot and its causal past.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Dvv<A> {
-    /// The event of this write.
+    /// The dot of the write.
     pub dot: Dot<A>,
-    /// What its writer had read.
+    /// The history that the writer had read.
     pub past: VersionVector<A>,
 }
 
 impl<A: Actor> Dvv<A> {
-    /// Which of two versions has seen the other?
+    /// Compares two versions in causal order.
     #[must_use]
     pub fn compare(&self, other: &Self) -> Causality {
         let same = self.dot == other.dot;
@@ -29,7 +29,7 @@ impl<A: Actor> Dvv<A> {
 /// A version with its value.
 pub type Version<A, V> = (Dvv<A>, V);
 
-/// All versions of both sides that no other one has seen. O(versions²).
+/// Merges two sets of versions, dropping those that another version has seen. O(versions²).
 ///
 /// # Errors
 /// [`DoubleSpentDot`] if one dot has two values.
@@ -47,7 +47,7 @@ pub fn sync<A: Actor, V: Clone + PartialEq>(
     Ok(ours.chain(theirs).cloned().collect())
 }
 
-/// Everything the versions and their pasts contain: the context for the client.
+/// Returns the union of all dots and pasts, which is the context for the client.
 #[must_use]
 pub fn join<A: Actor, V>(versions: &[Version<A, V>]) -> VersionVector<A> {
     let mut context = VersionVector::new();
@@ -58,17 +58,17 @@ pub fn join<A: Actor, V>(versions: &[Version<A, V>]) -> VersionVector<A> {
     context
 }
 
-/// The versions a writer who has read `context` does not replace.
+/// Returns the versions that a write with `context` does not replace.
 #[must_use]
 pub fn discard<A: Actor, V: Clone>(versions: &[Version<A, V>], context: &VersionVector<A>) -> Vec<Version<A, V>> {
     versions.iter().filter(|(clock, _)| !context.contains(&clock.dot)).cloned().collect()
 }
 
-/// The clock of a new write at coordinator `actor` by a client who has read `context`.
+/// Returns the clock of a new write at coordinator `actor` by a client that has read `context`.
 ///
 /// # Errors
-/// [`MintError::Amnesia`] if `context` knows more of `actor` than the versions here do: this replica was restored
-/// from a copy, or is not where `actor` coordinates. [`MintError::Exhausted`] at [`MAX_COUNTER`].
+/// [`MintError::Amnesia`] if `context` has a greater counter for `actor` than `versions` do: this replica was restored
+/// from a copy, or is not `actor`'s replica. [`MintError::Exhausted`] at [`MAX_COUNTER`].
 pub fn event<A: Actor, V>(
     versions: &[Version<A, V>],
     context: &VersionVector<A>,
@@ -84,7 +84,7 @@ pub fn event<A: Actor, V>(
     Ok(Dvv { dot: Dot { actor, counter: minted + 1 }, past: context.clone() })
 }
 
-/// *discard*, then *event*: the write.
+/// Writes `value` (*discard*, then *event*) and returns the new set of versions.
 ///
 /// ```
 /// use causal::{VersionVector, dvv};
@@ -97,7 +97,7 @@ pub fn event<A: Actor, V>(
 /// ```
 ///
 /// # Errors
-/// Those of [`event`].
+/// See [`event`].
 pub fn update<A: Actor, V: Clone>(
     versions: &[Version<A, V>],
     context: &VersionVector<A>,

@@ -1,10 +1,9 @@
 //! The classic, dense DVV set (Almeida, Baquero, Gonçalves, Preguiça, Fonte 2014).
 //!
-//! One row per actor: `(i, n, [v..])`, values newest first, standing for the dots `n, n-1, ..`; the context is
-//! everything up to `n`. Exact as long as whole sets travel and each set counts its own dots, so that no context
-//! has a gap; where deltas or partial reads travel, or one counter names the writes of many places, use
-//! [`Siblings`](crate::Siblings). There are no values without a dot: with the "anonymous list" of the reference
-//! implementation `sync` is not associative.
+//! Each actor has a row `(i, n, [v..])`. Its values, newest first, belong to the dots `n, n-1, ..`, and its context is
+//! `1..=n`. This is exact as long as no context has a gap: replicas exchange whole sets, and each set counts its own
+//! dots. With deltas, partial reads, or one counter for many places, use [`Siblings`](crate::Siblings). Every value has
+//! a dot, because the reference implementation's "anonymous list" makes `sync` non-associative.
 
 use smallvec::SmallVec;
 
@@ -22,9 +21,9 @@ struct Row<V> {
 
 /// All siblings of a key under one version vector.
 ///
-/// The set counts its own dots, so it must be as durable as a [`Lease`](crate::Lease): a coordinator whose copy was
-/// restored from a backup gives dots twice. If a reader knows more of it, that is noticed ([`MintError::Amnesia`]);
-/// otherwise not. A [`Minter`](crate::Minter) with [`Siblings`] has the stronger guard.
+/// The set counts its own dots, so it must be as durable as a [`Lease`](crate::Lease): a coordinator restored from a
+/// backup reuses dots. A write detects this only if the client's context is ahead of the set ([`MintError::Amnesia`]).
+/// [`Siblings`] with a [`Minter`](crate::Minter) gives stronger protection.
 ///
 /// ```
 /// use causal::{DvvSet, VersionVector};
@@ -48,18 +47,18 @@ impl<A, V> Default for DvvSet<A, V> {
 }
 
 impl<A: Actor, V> DvvSet<A, V> {
-    /// Nothing written, nothing seen.
+    /// Creates an empty set.
     #[must_use]
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// The values: by ascending actor, newest first.
+    /// Iterates over the values by ascending actor, newest first.
     pub fn values(&self) -> impl Iterator<Item = &V> + Clone + '_ {
         self.rows.iter().flat_map(|(_, row)| row.values.iter())
     }
 
-    /// The live dots with their values, by ascending actor, newest first.
+    /// Iterates over the live dots and their values by ascending actor, newest first.
     pub fn iter(&self) -> impl Iterator<Item = (Dot<A>, &V)> + '_ {
         self.rows.iter().flat_map(|(actor, row)| {
             let dots = (0..).map(|k| Dot { actor: actor.clone(), counter: row.counter - k });
@@ -67,24 +66,24 @@ impl<A: Actor, V> DvvSet<A, V> {
         })
     }
 
-    /// The live dots, by ascending actor, newest first.
+    /// Iterates over the live dots by ascending actor, newest first.
     pub fn dots(&self) -> impl Iterator<Item = Dot<A>> + '_ {
         self.iter().map(|(dot, _)| dot)
     }
 
-    /// How many values are live.
+    /// Returns the number of live values.
     #[must_use]
     pub fn len(&self) -> usize {
         self.rows.iter().map(|(_, row)| row.values.len()).sum()
     }
 
-    /// Is no value live?
+    /// Returns whether no value is live.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
 
-    /// Everything seen: what a reader hands back with its next write. (*join* in the papers.)
+    /// Returns the context that a reader passes to its next write (*join* in the papers).
     #[must_use]
     pub fn context(&self) -> VersionVector<A> {
         let mut context = VersionVector::new();
@@ -94,10 +93,10 @@ impl<A: Actor, V> DvvSet<A, V> {
         context
     }
 
-    /// Merges another set of the same key; says whether anything changed here. O(actors + values).
+    /// Merges another replica of the same key and returns whether this set changed. O(actors + values).
     ///
     /// # Errors
-    /// [`DoubleSpentDot`] if one dot has two values; nothing is changed then.
+    /// [`DoubleSpentDot`] if one dot has two values; the set is unchanged.
     pub fn sync(&mut self, other: &Self) -> Result<bool, DoubleSpentDot<A>>
     where
         V: Clone + PartialEq,
@@ -129,17 +128,17 @@ impl<A: Actor, V> DvvSet<A, V> {
         found.next().expect("rows that disagree have a dot with two values")
     }
 
-    /// Removes every value whose dot `context` has seen, and has seen all of it from now on.
+    /// Removes the values whose dots are in `context`, and adds `context` to this set's context.
     pub fn discard(&mut self, context: &VersionVector<A>) {
         let fresh = |counter: &u64| Row { counter: *counter, values: SmallVec::new() };
         self.rows.merge(context.entries(), |row, seen| row.discard(*seen), fresh);
     }
 
-    /// The next dot at coordinator `actor`, for a client who has read `context`.
+    /// Returns the next dot of coordinator `actor`, for a client that has read `context`.
     ///
     /// # Errors
-    /// [`MintError::Amnesia`] if `context` knows more of `actor` than this set does: this set was restored from
-    /// a copy, or is not where `actor` coordinates. [`MintError::Exhausted`] at [`MAX_COUNTER`].
+    /// [`MintError::Amnesia`] if `context` has a greater counter for `actor` than this set does: the set was restored
+    /// from a copy, or is not `actor`'s replica. [`MintError::Exhausted`] at [`MAX_COUNTER`].
     pub fn event(&self, context: &VersionVector<A>, actor: A) -> Result<Dot<A>, MintError<A>> {
         let (minted, seen) = (self.rows.get(&actor).map_or(0, |row| row.counter), context.get(&actor));
         if seen > minted {
@@ -151,11 +150,12 @@ impl<A: Actor, V> DvvSet<A, V> {
         Ok(Dot { actor, counter: minted + 1 })
     }
 
-    /// A write at coordinator `actor` by a client who has read `context`: *discard*, then *event*. Gives the dot
-    /// of the write. O(actors + siblings of `actor`).
+    /// Writes `value` at coordinator `actor` for a client that has read `context`, and returns the new dot.
+    ///
+    /// This is *discard*, then *event*. O(actors + siblings of `actor`).
     ///
     /// # Errors
-    /// Those of [`Self::event`]; nothing is changed then.
+    /// See [`Self::event`]; the set is unchanged.
     pub fn update(&mut self, context: &VersionVector<A>, actor: A, value: V) -> Result<Dot<A>, MintError<A>> {
         let dot = self.event(context, actor)?;
         self.discard(context);
@@ -165,13 +165,13 @@ impl<A: Actor, V> DvvSet<A, V> {
         Ok(dot)
     }
 
-    /// Has this set seen everything `context` has?
+    /// Returns whether this set has seen every dot of `context`.
     #[must_use]
     pub fn covers(&self, context: &VersionVector<A>) -> bool {
         self.rows.all_of(context.entries(), |row, seen| row.is_some_and(|row| *seen <= row.counter))
     }
 
-    /// The lattice order: what was seen, then what is live of it. O(actors).
+    /// Compares in the lattice order, which accounts for both seen and removed dots. O(actors).
     #[must_use]
     pub fn compare(&self, other: &Self) -> Causality {
         self.rows.compare(&other.rows, |ours, theirs| (ours.within(theirs), theirs.within(ours)))
@@ -185,7 +185,7 @@ impl<A: Actor, V> DvvSet<A, V> {
         })
     }
 
-    /// The same state in the form that can have gaps.
+    /// Converts to the representation that allows gaps.
     #[must_use]
     pub fn to_siblings(&self) -> Siblings<A, V>
     where
@@ -196,7 +196,7 @@ impl<A: Actor, V> DvvSet<A, V> {
     }
 }
 
-/// Back from the form that can have gaps.
+/// Converts from the representation that allows gaps.
 impl<A: Actor, V: Clone> TryFrom<&Siblings<A, V>> for DvvSet<A, V> {
     type Error = Gap<A>;
 
@@ -221,12 +221,12 @@ impl<A: Actor, V: Clone> TryFrom<&Siblings<A, V>> for DvvSet<A, V> {
 }
 
 impl<V> Row<V> {
-    /// Of the dots `1..=counter`, how many are not live: the oldest ones.
+    /// The number of dots in `1..=counter` that are not live. They are always the oldest.
     fn dropped(&self) -> u64 {
         self.counter - self.values.len() as u64
     }
 
-    /// Nothing here is unseen there, and nothing dropped here is live there.
+    /// Returns whether `other` has seen and dropped at least the dots that this row has.
     fn within(&self, other: &Self) -> bool {
         self.counter <= other.counter && self.dropped() <= other.dropped()
     }
@@ -237,7 +237,7 @@ impl<V> Row<V> {
         self.counter = self.counter.max(seen);
     }
 
-    /// How many values stay when this row meets an older one: `n - n' + |l'|`; older ones the other has dropped.
+    /// The number of values that survive a merge with an older row, `n - n' + |l'|`. That row has dropped the rest.
     fn kept_beside(&self, older: &Self) -> usize {
         let kept = (self.counter - older.counter).saturating_add(older.values.len() as u64);
         usize::try_from(kept).unwrap_or(usize::MAX).min(self.values.len())

@@ -1,7 +1,7 @@
-//! Hybrid logical clocks (Kulkarni, Demirbas, Madappa, Avva, Leone 2014): near wall time, and never backwards.
+//! Hybrid logical clocks (Kulkarni, Demirbas, Madappa, Avva, Leone 2014), which stay near wall time and never go back.
 //!
-//! Causality here never rests on them. They order what causality leaves open (which sibling is shown first, the
-//! last writer of a register), and that order agrees with causality as long as every message is [observed].
+//! Causality tracking does not depend on them. They order concurrent events, for example to pick the first sibling or a
+//! register's last writer. That order is consistent with causality as long as every message is [observed].
 //!
 //! [observed]: HybridClock::observe
 
@@ -13,7 +13,7 @@ use core::fmt;
 pub struct Hlc(pub u64);
 
 impl Hlc {
-    /// The reading after `self` when the wall clock shows `wall_ms`. Stays at the end of its range.
+    /// Returns the reading that follows `self` at wall time `wall_ms`. Saturates at the end of the range.
     #[must_use]
     pub fn next(self, wall_ms: u64) -> Self {
         Self((wall_ms.min(u64::MAX >> 16) << 16).max(self.0.saturating_add(1)))
@@ -38,14 +38,14 @@ impl fmt::Display for Hlc {
     }
 }
 
-/// The clock of one node. The host hands in the wall time; nothing is read inside.
+/// A node's hybrid logical clock. The caller supplies the wall time.
 ///
 /// ```
 /// use causal::HybridClock;
 /// let (mut here, mut there) = (HybridClock::new(500), HybridClock::new(500));
 /// let sent = there.tick(1_000);                          // its wall clock is ahead
 /// here.observe(sent, 900)?;
-/// assert!(here.tick(901) > sent);                        // what follows is later, whatever our wall clock says
+/// assert!(here.tick(901) > sent);                        // later, although our wall clock is behind
 /// assert!(here.observe(there.tick(9_000), 902).is_err());
 /// # Ok::<(), causal::FarFuture>(())
 /// ```
@@ -56,35 +56,35 @@ pub struct HybridClock {
 }
 
 impl HybridClock {
-    /// A clock that refuses readings more than `max_ahead_ms` ahead of the wall clock: one broken clock must not
-    /// drag all others along.
+    /// Creates a clock that rejects readings more than `max_ahead_ms` ahead of the wall clock, so that one faulty clock
+    /// cannot advance all others.
     #[must_use]
     pub fn new(max_ahead_ms: u64) -> Self {
         Self { last: Hlc(0), max_ahead_ms }
     }
 
-    /// Goes on from a stored reading: all later ones are greater.
+    /// Creates a clock whose readings are greater than the stored reading `last`.
     #[must_use]
     pub fn resume(last: Hlc, max_ahead_ms: u64) -> Self {
         Self { last, max_ahead_ms }
     }
 
-    /// The greatest reading given or observed.
+    /// Returns the greatest reading issued or observed.
     #[must_use]
     pub fn last(&self) -> Hlc {
         self.last
     }
 
-    /// A reading for an event here: greater than all before, and than all observed.
+    /// Returns a reading for a local event, greater than all readings issued or observed so far.
     pub fn tick(&mut self, wall_ms: u64) -> Hlc {
         self.last = self.last.next(wall_ms);
         self.last
     }
 
-    /// Takes note of a reading that came with a message.
+    /// Records a reading received in a message.
     ///
     /// # Errors
-    /// [`FarFuture`] if it is too far ahead; the clock stays as it was.
+    /// [`FarFuture`] if the reading is too far ahead; the clock is unchanged.
     pub fn observe(&mut self, reading: Hlc, wall_ms: u64) -> Result<(), FarFuture> {
         let ahead_ms = reading.millis().saturating_sub(wall_ms);
         if ahead_ms > self.max_ahead_ms {
@@ -95,12 +95,12 @@ impl HybridClock {
     }
 }
 
-/// A reading too far ahead of the wall clock.
+/// The error for a reading that is too far ahead of the wall clock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct FarFuture {
-    /// How far ahead it is.
+    /// The reading's lead over the wall clock, in milliseconds.
     pub ahead_ms: u64,
-    /// How far ahead it may be.
+    /// The greatest accepted lead, in milliseconds.
     pub max_ahead_ms: u64,
 }
 

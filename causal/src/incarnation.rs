@@ -1,30 +1,30 @@
-//! An actor that can begin anew: a node and the number of its life.
+//! Actors that consist of a node id and an incarnation number.
 
 use core::fmt;
 
-/// A node in one of its lives. A node that may have forgotten what it wrote goes on as the next one.
+/// One incarnation of a node. A node that may have lost its own writes continues as the next incarnation.
 ///
 /// ```
 /// use causal::Incarnation;
 /// let phone = Incarnation { node: "phone", number: 1 };
-/// let next = phone.next().expect("not the last of 2^64 lives");
+/// let next = phone.next().expect("the number does not overflow");
 /// assert!(phone < next);
 /// assert_eq!(next.to_string(), "phone.2");
 /// ```
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub struct Incarnation<N> {
-    /// Who, for as long as the device or data directory lives. No two nodes may share it: a UUID is best.
+    /// The node id, which lasts as long as the device or data directory. It must be unique; a UUID is best.
     pub node: N,
-    /// The how-many-eth life.
+    /// The incarnation number.
     pub number: u64,
 }
 
 impl<N: Clone> Incarnation<N> {
-    /// The life after this one; none after the last number.
+    /// Returns the next incarnation, or `None` if the number would overflow.
     ///
-    /// A node whose storage was *copied* exists twice, and both copies would go on as the same next incarnation:
-    /// there, give one of them a new `node`.
+    /// If a node's storage was *copied*, both copies would choose the same next incarnation. Give one of them a new
+    /// `node` instead.
     #[must_use]
     pub fn next(&self) -> Option<Self> {
         Some(Self { node: self.node.clone(), number: self.number.checked_add(1)? })

@@ -1,16 +1,16 @@
-//! A set of counters of one actor, as runs.
+//! Sets of one actor's counters, stored as intervals ([`Run`]s).
 //!
-//! Canonical: runs ascend, are not empty and never touch, so that equal sets have equal runs. Not a bitmap:
-//! one hole and then 100,000 counters are two runs, and each further counter costs O(1).
+//! The representation is canonical: runs ascend, are non-empty and never touch, so equal sets have equal runs. Unlike
+//! in a bitmap, one gap followed by 100,000 counters takes two runs, and each further counter costs O(1).
 
 use smallvec::SmallVec;
 
 use crate::MAX_COUNTER;
 
-/// What is wrong with a counter that no dot can have.
+/// The panic message for a counter out of range.
 pub(crate) const IN_RANGE: &str = "a counter is from 1 to 2^62 - 1";
 
-/// The counters `first..=last`.
+/// The interval of counters `first..=last`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Run {
     /// The smallest counter of the run, at least 1.
@@ -34,13 +34,13 @@ pub struct IntervalSet {
 }
 
 impl IntervalSet {
-    /// The empty set.
+    /// Creates an empty set.
     #[must_use]
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// The counters `1..=last`; the empty set for 0.
+    /// Creates the set `1..=last`, which is empty if `last` is 0.
     ///
     /// # Panics
     /// If `last` is beyond [`MAX_COUNTER`].
@@ -54,31 +54,31 @@ impl IntervalSet {
         set
     }
 
-    /// The runs, ascending.
+    /// Returns the runs in ascending order.
     #[must_use]
     pub fn runs(&self) -> &[Run] {
         &self.runs
     }
 
-    /// Is there nothing in it?
+    /// Returns whether the set is empty.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.runs.is_empty()
     }
 
-    /// How many counters. O(runs).
+    /// Returns the number of counters. O(runs).
     #[must_use]
     pub fn len(&self) -> u64 {
         self.runs.iter().map(|run| run.last - run.first + 1).sum()
     }
 
-    /// The greatest counter, 0 if empty.
+    /// Returns the greatest counter, or 0 if the set is empty.
     #[must_use]
     pub fn max(&self) -> u64 {
         self.runs.last().map_or(0, |run| run.last)
     }
 
-    /// The greatest `n` with all of `1..=n` in the set.
+    /// Returns the greatest `n` such that the set contains all of `1..=n`.
     #[must_use]
     pub fn base(&self) -> u64 {
         match self.runs.first() {
@@ -87,14 +87,14 @@ impl IntervalSet {
         }
     }
 
-    /// O(log runs).
+    /// Returns whether the set contains `counter`. O(log runs).
     #[must_use]
     pub fn contains(&self, counter: u64) -> bool {
         let after = self.runs.partition_point(|run| run.first <= counter);
         after > 0 && counter <= self.runs[after - 1].last
     }
 
-    /// Adds one counter; says whether it was new. O(log runs) within or at the end of a run, O(runs) at worst.
+    /// Adds a counter and returns whether it was new. O(log runs) within or at the end of a run, O(runs) at worst.
     ///
     /// # Panics
     /// If `counter` is 0 or beyond [`MAX_COUNTER`].
@@ -143,7 +143,7 @@ impl IntervalSet {
     /// Adds all of `other`. O(runs of both).
     pub fn union(&mut self, other: &Self) {
         if other.runs.first().is_some_and(|run| run.first > self.max()) {
-            return other.runs.iter().for_each(|run| self.push(*run)); // news that follow on
+            return other.runs.iter().for_each(|run| self.push(*run)); // all beyond our last run
         }
         if self.covers(other) {
             return;
@@ -164,7 +164,7 @@ impl IntervalSet {
         *self = merged;
     }
 
-    /// Is all of `other` in this set? O(runs of both).
+    /// Returns whether this set contains all of `other`. O(runs of both).
     #[must_use]
     pub fn covers(&self, other: &Self) -> bool {
         let mut ours = self.runs.iter().peekable();
@@ -174,7 +174,7 @@ impl IntervalSet {
         })
     }
 
-    /// What is here and not in `other`. O(runs of both).
+    /// Returns the counters that are in this set but not in `other`. O(runs of both).
     #[must_use]
     pub fn minus(&self, other: &Self) -> Self {
         let mut rest = Self::new();
@@ -196,7 +196,7 @@ impl IntervalSet {
         rest
     }
 
-    /// What is in both. O(runs of both).
+    /// Returns the counters that are in both sets. O(runs of both).
     #[must_use]
     pub fn intersection(&self, other: &Self) -> Self {
         let mut both = Self::new();
@@ -211,7 +211,7 @@ impl IntervalSet {
         both
     }
 
-    /// All counters, ascending.
+    /// Iterates over the counters in ascending order.
     pub fn iter(&self) -> impl Iterator<Item = u64> + '_ {
         self.runs.iter().flat_map(|run| run.first..=run.last)
     }

@@ -1,18 +1,18 @@
-//! Causality for data that is written in many places at once.
+//! Causality tracking for replicated data: dots, version vectors, causal contexts and DVV sets.
 //!
-//! # The idea on one page
+//! # Overview
 //!
-//! Two people change the same thing without having seen each other's change. Which one is newer? Neither: a wall clock
-//! would pick one and lose the other. What can be known is who had *seen* what, and that decides everything:
+//! When two clients write the same key concurrently, ordering the writes by wall clock loses one of them. This crate
+//! records which writes each writer had *seen* instead:
 //!
-//! - Each write is an event with a name of its own, a [`Dot`]: `(actor, counter)`, the counter-th write of that actor.
-//! - A writer hands in the set of dots it had seen, its [`CausalContext`]. The write replaces the values whose dots are
-//!   in it, and no others. What it did not replace stands beside it: *siblings*.
-//! - A place that is kept in copies is therefore two sets: the live dots `L` with their values, and the context `C` of
-//!   all dots ever seen there. A dot in `C` and not in `L` was replaced or removed; a dot not in `C` is news.
-//! - So copies merge without asking anybody, in any order, any number of times:
-//!   `L = (L1 & L2) + (L1 - C2) + (L2 - C1)`, `C = C1 + C2`. A value stays if both have it, or if the side that lacks
-//!   it has never seen it. Late messages resurrect nothing, and no removal needs a tombstone of its own.
+//! - Each write has a unique name, a [`Dot`]: `(actor, counter)`.
+//! - A writer passes the set of dots it has seen, its [`CausalContext`]. The write replaces exactly the values with
+//!   those dots. Values that it does not replace remain as *siblings*.
+//! - A replicated *place* (a key, field or member) is two sets: the live dots `L` with their values, and the context
+//!   `C` of all dots seen there. A dot in `C` but not in `L` was replaced or removed. A dot outside `C` is new.
+//! - Replicas merge without coordination, in any order and any number of times:
+//!   `L = (L1 & L2) + (L1 - C2) + (L2 - C1)`, `C = C1 + C2`. A value stays if both sides have it, or if the side that
+//!   lacks it has never seen it. Late messages cannot resurrect a value, and removals need no tombstones.
 //!
 //! ```
 //! use causal::{CausalContext, Minter, Siblings};
@@ -32,19 +32,19 @@
 //! # Ok::<(), Box<dyn core::error::Error>>(())
 //! ```
 //!
-//! Everything else is that idea, made small and kept safe:
+//! The other types build on this:
 //!
-//! - *Small.* Contexts are runs of counters per actor, not lists ([`IntervalSet`]); without gaps they are a
-//!   [`VersionVector`], and a place whose contexts have none is a [`DvvSet`], one vector for all its siblings.
-//!   [`Versions`] is whichever of the two fits; [`Dvv`] is the papers' first form, one clock per sibling. A node with
-//!   many places says once, in its [`NodeClock`], what all of them have seen.
-//! - *Safe.* All of it rests on one rule: a dot names one write for ever. A [`Minter`] gives each dot once, also over
-//!   crashes and restored backups; should one be met with two values all the same, it is a [`DoubleSpentDot`].
-//! - *In order.* [`Causality`] says how two states stand to each other, and knows that a removal is news. Where
-//!   causality leaves the order open, a [`HybridClock`] can close it.
-//! - *On its way.* Contexts and sets have canonical bytes; a client carries a context as an opaque `Token`.
+//! - *Representations.* A context stores intervals of counters per actor ([`IntervalSet`]). A context without gaps is a
+//!   [`VersionVector`], and a [`DvvSet`] keeps all siblings under one such vector. [`Versions`] picks the form that
+//!   fits. [`Dvv`] is the papers' original form, with one clock per sibling. A [`NodeClock`] stores the context that
+//!   all places on a node share.
+//! - *Unique dots.* Correctness requires that a dot never names two writes. A [`Minter`] issues each dot once, across
+//!   crashes and restored backups. A merge that finds two values under one dot fails with [`DoubleSpentDot`].
+//! - *Ordering.* [`Causality`] is the result of comparing two states; a removal makes a state newer. A [`HybridClock`]
+//!   can order concurrent events.
+//! - *Encoding.* Contexts and sets have a canonical encoding. A client carries a context as an opaque `Token`.
 //!
-//! The kernel has the names of the papers: `sync`, `context` (there: *join*), `discard`, `event`, `update`.
+//! Operations are named as in the papers: `sync`, `context` (the papers' *join*), `discard`, `event`, `update`.
 //!
 //! `no_std` with `alloc`; no heap allocation for up to four actors without gaps and one sibling. Features: `token`
 //! (default), `hmac` (sealed tokens), `serde`, `uuid`.

@@ -1,25 +1,26 @@
-//! Minting: where new dots come from, and what keeps one dot from naming two writes.
+//! Mints new dots and prevents a dot from naming two writes.
 //!
-//! A dot may be used twice if its actor forgets that it used it. Three guards, each against what the one before
-//! cannot see:
+//! An actor that loses track of its counter reuses dots. Three guards cover different causes:
 //!
-//! - *A crash that loses the tail of a file*: counters are used only within a lease that the host has made durable.
-//! - *A backup put back, a directory copied*: the lease goes back as well. A host that cannot rule this out begins anew
-//!   at every start, under a name that was never stored: [`Minter::open_anew`], or [`Minter::once`] with a fresh UUID.
-//! - *What is noticed only later*: a history that knows more of an actor than the actor itself is
-//!   [`MintError::Amnesia`], and the actor begins anew ([`Minter::renew`]). This comes too late for what was written
-//!   before the news; such a dot is reported as a [`DoubleSpentDot`](crate::DoubleSpentDot) where both values meet.
+//! - *A crash loses the tail of a file.* Counters are used only within a lease that the host has made durable.
+//! - *A backup is restored or a directory copied.* This rolls back the lease too. A host that cannot rule it out takes
+//!   a new actor at every start: [`Minter::open_anew`], or [`Minter::once`] with a fresh UUID.
+//! - *The rollback is detected later.* A history with a counter that the actor has not minted is
+//!   [`MintError::Amnesia`], and the host switches to a new actor ([`Minter::renew`]). Dots reused before then are
+//!   reported as a [`DoubleSpentDot`](crate::DoubleSpentDot) when both values meet in a merge.
 //!
-//! (Riak's per-key actor epochs keep the same promise; lease and block are theirs.) The dense forms
-//! ([`DvvSet`](crate::DvvSet), [`dvv`](crate::dvv)) count for themselves, as in the papers: there the set itself must
-//! be as durable as a lease, and only the last guard holds.
+//! Riak's per-key actor epochs give the same guarantee, and the lease and block come from Riak. The dense forms
+//! ([`DvvSet`](crate::DvvSet), [`dvv`](crate::dvv)) count their own dots, as in the papers. They must be as durable as
+//! a lease, and only the last guard applies to them.
 
 use core::convert::Infallible;
 use core::fmt;
 
 use crate::{Actor, Dot, EventSet, MAX_COUNTER};
 
-/// What the host keeps for a [`Minter`], durably. One process at a time: two on one lease would give one dot twice.
+/// Durable storage for a [`Minter`]'s actor and counter, provided by the host application.
+///
+/// Only one process may use a lease at a time; two would mint the same dots.
 ///
 /// ```
 /// use causal::{Incarnation, Lease, Leased, Minter};
@@ -53,7 +54,7 @@ use crate::{Actor, Dot, EventSet, MAX_COUNTER};
 ///     fn load(&mut self) -> std::io::Result<Leased<Incarnation<String>>> {
 ///         match self.read() {
 ///             Err(e) if e.kind() == std::io::ErrorKind::NotFound => {
-///                 let node = "phone".to_owned();         // made up once, never twice: better a random UUID
+///                 let node = "phone".to_owned();         // must never be reused: prefer a random UUID
 ///                 let leased = Leased { actor: Incarnation { node, number: 1 }, through: 0 };
 ///                 self.write(&leased).map(|()| leased)
 ///             }
@@ -73,46 +74,47 @@ use crate::{Actor, Dot, EventSet, MAX_COUNTER};
 /// # let path = std::env::temp_dir().join(format!("causal-lease-{}", std::process::id()));
 /// let mut minter = Minter::open(File(path.clone()))?;
 /// assert_eq!(minter.mint()?.counter, 1);
-/// drop(minter);                                          // a crash: what was leased is never used again
+/// drop(minter);                                          // a crash: leased counters are never reused
 /// let mut minter = Minter::open(File(path.clone()))?;
 /// assert_eq!(minter.mint()?.counter, Minter::<Incarnation<String>, File>::DEFAULT_BLOCK + 1);
 /// # std::fs::remove_file(path)?;
 /// # Ok::<(), Box<dyn std::error::Error>>(())
 /// ```
 pub trait Lease<A> {
-    /// What can go wrong with the host's storage.
+    /// The storage error.
     type Error;
 
-    /// Who mints, and through which counter its dots may be in use already. A host that has nothing stored makes
-    /// up an actor nobody has ever been, and stores it, `through` 0, before it returns.
+    /// Returns the actor and the greatest counter that may already be in use.
+    ///
+    /// If nothing is stored yet, it must create a never-used actor and store it with `through` 0 before returning.
     ///
     /// # Errors
-    /// The host's: nothing is minted then.
+    /// A storage error. No dot is minted.
     fn load(&mut self) -> Result<Leased<A>, Self::Error>;
 
-    /// The actor is about to use dots through this counter: durable before it returns.
+    /// Reserves the counters up to `through`. The reservation must be durable before this returns.
     ///
     /// # Errors
-    /// The host's: no dot of the new block is used then.
+    /// A storage error. No dot of the new block is used.
     fn extend(&mut self, through: u64) -> Result<(), Self::Error>;
 
-    /// An actor nobody has ever been, in place of the present one, with nothing used: durable before it returns.
+    /// Replaces the actor with a never-used one and resets the counter. The change must be durable before this returns.
     ///
     /// # Errors
-    /// The host's: the minter keeps the actor it had.
+    /// A storage error. The minter keeps its actor.
     fn renew(&mut self) -> Result<A, Self::Error>;
 }
 
-/// What a [`Lease`] stores.
+/// The state that a [`Lease`] stores.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Leased<A> {
-    /// Who mints.
+    /// The actor that mints.
     pub actor: A,
     /// Counters up to this one may be in use.
     pub through: u64,
 }
 
-/// The lease of an actor that lives no longer than the process: see [`Minter::once`].
+/// The in-memory lease of an actor that lasts for one process. See [`Minter::once`].
 #[derive(Clone, Copy, Debug)]
 pub struct Once<A>(A);
 
@@ -132,19 +134,19 @@ impl<A: Actor> Lease<A> for Once<A> {
     }
 }
 
-/// An actor that lives no longer than the process cannot begin anew.
+/// The error for renewing a [`Once`] lease, which has no next actor.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct NoSuccessor;
 
 impl fmt::Display for NoSuccessor {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("an actor of one process has no next incarnation: make a minter for another actor")
+        f.write_str("a Minter::once actor cannot be renewed: create a minter with a new actor")
     }
 }
 
 impl core::error::Error for NoSuccessor {}
 
-/// The next dots of one actor, each given out once. Not `Clone`: two of one actor would give the same dot twice.
+/// Issues each dot of one actor once. It is not `Clone`, because two copies would mint the same dots.
 #[derive(Debug)]
 pub struct Minter<A, L> {
     actor: A,
@@ -155,8 +157,9 @@ pub struct Minter<A, L> {
 }
 
 impl<A: Actor> Minter<A, Once<A>> {
-    /// For an actor that nobody has ever been and nobody will ever be again: a fresh UUID per run of a program, or
-    /// a name in a test. It counts from 1.
+    /// Creates a minter that counts from 1 and stores nothing.
+    ///
+    /// `actor` must never be used before or after it: pass a fresh UUID for each process, or a name in a test.
     #[must_use]
     pub fn once(actor: A) -> Self {
         Self { actor: actor.clone(), minted: 0, through: MAX_COUNTER, block: 1, lease: Once(actor) }
@@ -164,58 +167,60 @@ impl<A: Actor> Minter<A, Once<A>> {
 }
 
 impl<A: Actor, L: Lease<A>> Minter<A, L> {
-    /// How many dots are leased at once unless [`Self::with_block`] says otherwise. A crash leaves at most so many
-    /// unused, as one gap of a few bytes.
+    /// The default number of dots leased at once; see [`Self::with_block`]. A crash leaves at most this many unused, as
+    /// one gap that takes a few bytes.
     pub const DEFAULT_BLOCK: u64 = 1_000;
 
-    /// Goes on after everything that may be in use.
+    /// Opens a minter that continues after the last leased counter.
     ///
     /// # Errors
-    /// The lease's.
+    /// The lease's storage error.
     pub fn open(mut lease: L) -> Result<Self, L::Error> {
         let Leased { actor, through } = lease.load()?;
         Ok(Self { actor, minted: through, through, block: Self::DEFAULT_BLOCK, lease })
     }
 
-    /// As [`Self::open`], and begins anew before the first dot: for hosts whose storage may be restored from a copy or
-    /// copied. Safe if [`Lease::renew`] never gives an actor that any copy may have given: a fresh UUID, not a number
-    /// counted on from the storage.
+    /// Opens a minter and switches to a new actor, for hosts whose storage may be restored or copied.
+    ///
+    /// This is safe only if [`Lease::renew`] returns an actor that no copy can have used: a fresh UUID, not a number
+    /// incremented from storage.
     ///
     /// # Errors
-    /// The lease's.
+    /// The lease's storage error.
     pub fn open_anew(lease: L) -> Result<Self, L::Error> {
         let mut minter = Self::open(lease)?;
         minter.renew()?;
         Ok(minter)
     }
 
-    /// Leases `dots` at once, at least one: more mean fewer calls of [`Lease::extend`].
+    /// Sets the number of dots leased at once (at least one). Larger blocks mean fewer calls to [`Lease::extend`].
     #[must_use]
     pub fn with_block(mut self, dots: u64) -> Self {
         self.block = dots.max(1);
         self
     }
 
-    /// Who mints.
+    /// Returns the current actor.
     #[must_use]
     pub fn actor(&self) -> &A {
         &self.actor
     }
 
-    /// The counter of the last dot given out, or that may have been before this minter was opened.
+    /// Returns the greatest counter minted, or possibly minted before this minter was opened.
     #[must_use]
     pub fn minted(&self) -> u64 {
         self.minted
     }
 
-    /// Looks at a history that came from elsewhere. To be called with whatever is merged, before anything is written:
-    /// [`Siblings::update`] looks at what its own place has seen only.
+    /// Checks a received history for dots of this actor that the minter has not issued.
+    ///
+    /// Call it on every merged state before the next write: [`Siblings::update`] checks only its own place and the
+    /// writer's context.
     ///
     /// [`Siblings::update`]: crate::Siblings::update
     ///
     /// # Errors
-    /// [`MintError::Amnesia`] if it knows of dots of this actor that this minter never gave out: call
-    /// [`Self::renew`] before anything is written.
+    /// [`MintError::Amnesia`] if there is such a dot. Call [`Self::renew`] before the next write.
     pub fn witness(&self, seen: &(impl EventSet<A> + ?Sized)) -> Result<(), MintError<A, L::Error>> {
         match seen.max(&self.actor) {
             seen if seen > self.minted => {
@@ -225,10 +230,10 @@ impl<A: Actor, L: Lease<A>> Minter<A, L> {
         }
     }
 
-    /// A dot nobody has ever had.
+    /// Returns a new, unique dot.
     ///
     /// # Errors
-    /// The lease's, if a new block is due; [`MintError::Exhausted`] at [`MAX_COUNTER`].
+    /// [`MintError::Lease`] if a new block cannot be leased; [`MintError::Exhausted`] at [`MAX_COUNTER`].
     pub fn mint(&mut self) -> Result<Dot<A>, MintError<A, L::Error>> {
         if self.minted >= MAX_COUNTER {
             return Err(MintError::Exhausted { actor: self.actor.clone() });
@@ -242,10 +247,10 @@ impl<A: Actor, L: Lease<A>> Minter<A, L> {
         Ok(Dot { actor: self.actor.clone(), counter: self.minted })
     }
 
-    /// Begins anew under an actor nobody has ever been.
+    /// Switches to a never-used actor.
     ///
     /// # Errors
-    /// The lease's.
+    /// The lease's storage error.
     pub fn renew(&mut self) -> Result<(), L::Error> {
         self.actor = self.lease.renew()?;
         (self.minted, self.through) = (0, 0);
@@ -253,22 +258,24 @@ impl<A: Actor, L: Lease<A>> Minter<A, L> {
     }
 }
 
-/// Why no dot was given out.
+/// An error from minting a dot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum MintError<A, E = Infallible> {
-    /// Somebody has seen dots of this actor that it does not know it gave out: it was restored from a copy, lost
-    /// its tail, or exists twice. It must begin anew under another name ([`Minter::renew`]).
+    /// A history contains dots of this actor that the actor has no record of minting.
+    ///
+    /// The actor was restored from a copy, lost its latest writes, or is in use twice. Switch to a new actor with
+    /// [`Minter::renew`].
     Amnesia {
-        /// Who has forgotten.
+        /// The affected actor.
         actor: A,
-        /// The greatest counter somebody has seen.
+        /// The actor's greatest counter in the history.
         seen: u64,
-        /// The greatest counter the actor knows of.
+        /// The greatest counter that the actor has a record of.
         minted: u64,
     },
     /// The actor has used every counter up to [`MAX_COUNTER`].
     Exhausted {
-        /// Whose counters are used up.
+        /// The affected actor.
         actor: A,
     },
     /// The host could not make the lease durable.
@@ -280,12 +287,12 @@ impl<A: fmt::Debug, E: fmt::Display> fmt::Display for MintError<A, E> {
         match self {
             MintError::Amnesia { actor, seen, minted } => write!(
                 f,
-                "{actor:?} knows of its dots up to {minted}, but somebody has seen {seen}: it was restored from a copy, lost its tail or exists twice; give it a new incarnation"
+                "actor {actor:?} has minted up to counter {minted}, but a history contains {seen}: it was restored from a copy, lost its latest writes or is in use twice; start a new incarnation"
             ),
             MintError::Exhausted { actor } => {
-                write!(f, "{actor:?} has used all counters up to 2^62 - 1; give it a new incarnation")
+                write!(f, "{actor:?} has used all counters up to 2^62 - 1; start a new incarnation")
             }
-            MintError::Lease(why) => write!(f, "no dot could be leased: {why}"),
+            MintError::Lease(why) => write!(f, "cannot lease new dots: {why}"),
         }
     }
 }

@@ -1,15 +1,15 @@
 //! Concise causality for many places on one node (Gonçalves, Almeida, Baquero, Fonte 2015).
 //!
-//! A node whose dots come from one counter can say once, in its clock, what each of its places would have to say
-//! about its past. A place *stripped* of that is often just its live dots. Stripped and filled states have different
-//! types: merging a stripped one would resurrect what it has forgotten to mention.
+//! A node that mints all dots from one counter can store the context shared by its places once, in its clock. A place
+//! *stripped* of that context is often just its live dots. Stripped and filled states have different types, because
+//! merging a stripped state would resurrect removed values.
 
 use crate::{Actor, CausalContext, Dot, DotFun, Siblings};
 
-/// Every dot whose whole effect a node has incorporated, over all its places.
+/// The set of dots whose effects a node has fully applied, across all its places.
 ///
-/// It must be stored with the places in one atomic step: a clock newer than the places claims events that never
-/// arrived, and filling a place with it deletes healthy copies elsewhere.
+/// Store the clock and the places in one atomic step. A clock that is newer than the places includes events that never
+/// arrived, and a place filled from it deletes those values on other replicas.
 ///
 /// ```
 /// use causal::{CausalContext, Minter, NodeClock, Siblings};
@@ -35,45 +35,45 @@ impl<A> Default for NodeClock<A> {
 }
 
 impl<A: Actor> NodeClock<A> {
-    /// Nothing incorporated.
+    /// Creates an empty clock.
     #[must_use]
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// The effect of this event is stored here now, all of it; says whether it was new.
+    /// Records that the event's whole effect is stored on this node, and returns whether the dot was new.
     pub fn incorporate(&mut self, dot: Dot<A>) -> bool {
         self.seen.insert(dot)
     }
 
-    /// Everything another node had when a complete synchronisation with it began is stored here now.
+    /// Records a complete synchronisation with another node. `synchronised` is that node's clock from when it began.
     pub fn incorporate_all(&mut self, synchronised: &Self) {
         self.seen.union(&synchronised.seen);
     }
 
-    /// The dots.
+    /// Returns the dots in the clock.
     #[must_use]
     pub fn seen(&self) -> &CausalContext<A> {
         &self.seen
     }
 
-    /// What `other` has incorporated and this node has not.
+    /// Returns the dots that `other` has incorporated and this node has not.
     #[must_use]
     pub fn missing(&self, other: &Self) -> CausalContext<A> {
         self.seen.missing(&other.seen)
     }
 }
 
-/// A clock that was stored, as it was.
+/// Restores a stored clock.
 impl<A> From<CausalContext<A>> for NodeClock<A> {
     fn from(seen: CausalContext<A>) -> Self {
         Self { seen }
     }
 }
 
-/// A place as a node stores it: live dots, and of what was seen only what the node's clock does not say.
+/// The stored form of a place: its live dots, and the part of its context that the node clock does not cover.
 ///
-/// It cannot be merged, compared or handed out before it is filled:
+/// It must be [filled](Self::fill) before it can be merged, compared or sent:
 ///
 /// ```compile_fail,E0599
 /// use causal::{NodeClock, Siblings};
@@ -92,31 +92,31 @@ impl<A: Actor, V> Stripped<A, V> {
         Self { live, residual }
     }
 
-    /// A stored place from its parts.
+    /// Builds a stripped place from its stored parts.
     #[must_use]
     pub fn from_parts(live: DotFun<A, V>, residual: CausalContext<A>) -> Self {
         Self::new(live, residual)
     }
 
-    /// The live dots with their values.
+    /// Returns the live dots and their values.
     #[must_use]
     pub fn live(&self) -> &DotFun<A, V> {
         &self.live
     }
 
-    /// What was seen here and is not in the clock it was stripped by.
+    /// Returns the part of the context that was not in the clock when the place was stripped.
     #[must_use]
     pub fn residual(&self) -> &CausalContext<A> {
         &self.residual
     }
 
-    /// Does nothing of it need to be stored any more? A place that was removed and whose removal the clock covers.
+    /// Returns whether the place can be deleted from storage: it has no values, and the clock covers their removal.
     #[must_use]
     pub fn is_forgettable(&self) -> bool {
         self.live.is_empty() && self.residual.is_empty()
     }
 
-    /// The place with its full context: what it has seen itself, and all the node has.
+    /// Restores the full context by adding the node clock to the residual.
     #[must_use]
     pub fn fill(self, clock: &NodeClock<A>) -> Siblings<A, V> {
         let mut context = self.residual;

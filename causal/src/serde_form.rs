@@ -1,5 +1,5 @@
-//! serde: histories are base64url text of their canonical bytes in readable formats, the bytes themselves in
-//! binary ones; sets are their live values and their context. Reading checks what the invariants ask for.
+//! serde support. A history is base64url text of its canonical encoding in human-readable formats, and bytes in binary
+//! formats. A set is its live values and its context. Deserialization checks the invariants.
 
 use alloc::vec::Vec;
 use core::fmt;
@@ -16,8 +16,8 @@ use crate::{
     VersionVector, Versions,
 };
 
-/// In binary formats the bytes come without their header: the format around them has a version of its own, and an
-/// empty history, which most stored places have, is no byte.
+/// Binary formats omit the header: the enclosing format has its own version, and an empty history, which most stored
+/// places have, then takes no bytes.
 fn write<A: ActorBytes, S: Serializer>(context: &CausalContext<A>, serializer: S) -> Result<S::Ok, S::Error> {
     if serializer.is_human_readable() {
         return serializer.serialize_str(&URL_SAFE_NO_PAD.encode(context.to_bytes()));
@@ -131,7 +131,7 @@ impl<'de, A: ActorBytes + Deserialize<'de>, V: Deserialize<'de>> Deserialize<'de
     }
 }
 
-/// Its live values and its residual, as [`Siblings`] has live values and a context.
+/// Serialized like [`Siblings`], with the residual as the context.
 impl<A: ActorBytes + Serialize, V: Serialize> Serialize for Stripped<A, V> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         Parts { live: self.live(), context: self.residual().clone() }.serialize(serializer)

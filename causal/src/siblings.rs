@@ -1,4 +1,4 @@
-//! The DVV set whose context may have gaps: what partitions store and deltas carry.
+//! A DVV set whose context may have gaps, as needed for deltas and partial reads.
 //!
 //! State `(L, C)`: live dots with payloads, and every dot ever seen here; `L` is within `C`.
 //! Order: `(L1,C1) <= (L2,C2)` iff `C1` is within `C2` and `L2 & C1` is within `L1`; comparing contexts alone
@@ -9,7 +9,7 @@ use crate::{
     Stripped,
 };
 
-/// The siblings of one place with everything seen there.
+/// The concurrent values (siblings) of one place, with its causal context.
 ///
 /// ```
 /// use causal::{CausalContext, Causality, Minter, Siblings};
@@ -36,48 +36,48 @@ impl<A, V> Default for Siblings<A, V> {
 }
 
 impl<A: Actor, V> Siblings<A, V> {
-    /// Nothing written, nothing seen.
+    /// Creates an empty set.
     #[must_use]
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// A state from its parts: the live dots count as seen.
+    /// Builds a state from its parts, adding the live dots to the context.
     #[must_use]
     pub fn from_parts(live: DotFun<A, V>, mut context: CausalContext<A>) -> Self {
         context.extend(live.dots().cloned());
         Self { live, context }
     }
 
-    /// The live dots with their values.
+    /// Returns the live dots and their values.
     #[must_use]
     pub fn live(&self) -> &DotFun<A, V> {
         &self.live
     }
 
-    /// The values, by ascending dot.
+    /// Iterates over the values by ascending dot.
     pub fn values(&self) -> impl ExactSizeIterator<Item = &V> + Clone + '_ {
         self.live.iter().map(|(_, value)| value)
     }
 
-    /// The live dots, ascending.
+    /// Iterates over the live dots in ascending order.
     pub fn dots(&self) -> impl ExactSizeIterator<Item = &Dot<A>> + Clone + '_ {
         self.live.dots()
     }
 
-    /// How many values are live.
+    /// Returns the number of live values.
     #[must_use]
     pub fn len(&self) -> usize {
         self.live.len()
     }
 
-    /// Is no value live?
+    /// Returns whether no value is live.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.live.is_empty()
     }
 
-    /// Everything seen here: what a reader of these values hands back with its next write. (*join* in the papers.)
+    /// Returns the context that a reader of these values passes to its next write (*join* in the papers).
     #[must_use]
     pub fn context(&self) -> &CausalContext<A> {
         &self.context
@@ -86,7 +86,7 @@ impl<A: Actor, V> Siblings<A, V> {
     /// Merges another state of the same place. O(runs + values of both).
     ///
     /// # Errors
-    /// [`DoubleSpentDot`] if one dot has two values; nothing is changed then.
+    /// [`DoubleSpentDot`] if one dot has two values; the set is unchanged.
     pub fn sync(&mut self, other: &Self) -> Result<JoinOutcome<A>, DoubleSpentDot<A>>
     where
         V: Clone + PartialEq,
@@ -97,18 +97,19 @@ impl<A: Actor, V> Siblings<A, V> {
         Ok(outcome)
     }
 
-    /// Removes what `seen` contains, and has seen all of it from now on. O(runs + values). Mints no dot: who compares
-    /// nothing but contexts does not notice.
+    /// Removes the values whose dots are in `seen`, and adds `seen` to the context. O(runs + values).
+    ///
+    /// It mints no dot, so comparing contexts alone does not reveal the removal.
     pub fn discard(&mut self, seen: &CausalContext<A>) {
         self.live.discard(seen);
         self.context.union(seen);
     }
 
-    /// A fresh dot of `minter` for a write whose author has read `seen`.
+    /// Mints a dot for a write whose author has read `seen`.
     ///
     /// # Errors
-    /// [`MintError::Amnesia`] if `seen` or this place knows a dot of the minter's actor that the minter has not given
-    /// out; the lease's error; [`MintError::Exhausted`].
+    /// [`MintError::Amnesia`] if `seen` or this place has a dot of the minter's actor that the minter has not issued;
+    /// otherwise the errors of [`Minter::mint`].
     pub fn event<L: Lease<A>>(
         &self,
         seen: &CausalContext<A>,
@@ -119,10 +120,10 @@ impl<A: Actor, V> Siblings<A, V> {
         minter.mint()
     }
 
-    /// A write whose author has read `seen`, under a fresh dot of `minter`: *event*, then *discard*. Gives the dot.
+    /// Writes `value` for an author that has read `seen` (*event*, then *discard*), and returns the new dot.
     ///
-    /// The dot and what its author had read, [`seen.with(dot)`](CausalContext::with), is what the author may
-    /// replace next; [`Self::context`] is for those who have read [`Self::values`].
+    /// The author's next write should pass [`seen.with(dot)`](CausalContext::with). Use [`Self::context`] only after
+    /// reading [`Self::values`].
     ///
     /// ```
     /// use causal::{CausalContext, Minter, Siblings};
@@ -136,7 +137,7 @@ impl<A: Actor, V> Siblings<A, V> {
     /// ```
     ///
     /// # Errors
-    /// Those of [`Self::event`]; nothing is changed then.
+    /// See [`Self::event`]; the set is unchanged.
     pub fn update<L: Lease<A>>(
         &mut self,
         seen: &CausalContext<A>,
@@ -150,9 +151,10 @@ impl<A: Actor, V> Siblings<A, V> {
         Ok(dot)
     }
 
-    /// The smallest state that brings anybody who has seen `known` as far as this one: only values that are not
-    /// in `known` travel. Everything here that is not live, or is new, is named as runs, so that removals that
-    /// minted no dot travel as well.
+    /// Returns the smallest delta that brings a replica with context `known` up to this state.
+    ///
+    /// The delta holds only the values outside `known`. Its context lists every dot that is new or no longer live, so
+    /// it also carries removals that minted no dot.
     ///
     /// ```
     /// use causal::{CausalContext, Minter, Siblings};
@@ -178,13 +180,13 @@ impl<A: Actor, V> Siblings<A, V> {
         Self { live, context: self.context.minus(&untold) }
     }
 
-    /// Has this place seen everything `context` has?
+    /// Returns whether this place has seen every dot of `context`.
     #[must_use]
     pub fn covers(&self, context: &CausalContext<A>) -> bool {
         self.context.covers(context)
     }
 
-    /// The lattice order. O(runs + values of both).
+    /// Compares in the lattice order. O(runs + values of both).
     #[must_use]
     pub fn compare(&self, other: &Self) -> Causality {
         Causality::from_inclusions(self.within(other), other.within(self))
@@ -195,7 +197,7 @@ impl<A: Actor, V> Siblings<A, V> {
             && other.live.dots().all(|dot| !self.context.contains(dot) || self.live.get(dot).is_some())
     }
 
-    /// Leaves out of the context what the node's clock says for all of its places. See [`Stripped`].
+    /// Removes the dots that the node clock covers from the context. See [`Stripped`].
     #[must_use]
     pub fn strip(self, clock: &NodeClock<A>) -> Stripped<A, V> {
         let residual = self.context.minus(clock.seen());

@@ -1,4 +1,4 @@
-//! The context a client carries from a read to its next write, as opaque text.
+//! Tokens: the opaque text in which a client carries a context from a read to its next write.
 //!
 //! ```text
 //! plain   = head | context | note | check:5                       version 1
@@ -9,9 +9,9 @@
 //! mac     = the first 16 bytes of HMAC-SHA-256(secret, length of place:varint | place | head..check)
 //! text    = base64url without padding; only the one text of each token is accepted
 //! ```
-//! A token of one place is refused at another, and a damaged one everywhere. The two checksums together are at
-//! least as strong as one of 32 bits: the second differs from the first by the place, and by nothing else. The
-//! `note` belongs to whoever issues tokens. Neither checksum is a secret; where clients are not trusted, `Seal`.
+//! A token is rejected if it is damaged or used on another place. The two checksums differ only by the place, and
+//! together are at least as strong as one 32-bit checksum. The `note` is for the issuer's own use. The checksums are
+//! not secret, so use `Seal` if clients are untrusted.
 
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -26,7 +26,7 @@ use crate::{ActorBytes, CausalContext, DecodeError, Reader, Reason};
 const PLAIN: u8 = 1;
 const SEALED: u8 = 2;
 const CHECK_BYTES: usize = 5;
-/// So many actors and more do not fit the head.
+/// With this many actors or more, a varint count follows the head.
 const MANY_ACTORS: u8 = 15;
 
 /// A context, bound to the place it was read from.
@@ -41,30 +41,30 @@ const MANY_ACTORS: u8 = 15;
 /// ```
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Token<A> {
-    /// What the client has read.
+    /// The dots that the client has read.
     pub context: CausalContext<A>,
-    /// Bytes of the issuer's own.
+    /// Arbitrary bytes for the issuer's own use.
     pub note: Vec<u8>,
 }
 
-/// Why a token was refused.
+/// An error from encoding or decoding a token.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TokenError {
-    /// Longer than [`Token::MAX_TEXT_BYTES`].
+    /// The text is longer than [`Token::MAX_TEXT_BYTES`].
     TooLong,
-    /// Not the text of any token, or changed on the way.
+    /// The text is corrupted or is not a token.
     Damaged,
-    /// Made by a newer release.
+    /// The token has this version, from a newer release.
     TooNew(u8),
-    /// Read from another key, field or member than it is used on.
+    /// The token was issued for another key, field or member.
     OtherPlace,
-    /// Without the seal that is wanted here.
+    /// The token has no seal, but one is required.
     NotSealed,
-    /// With a seal, where nobody can tell whether it is right.
+    /// The token is sealed, but there is no secret to verify it with.
     Sealed,
-    /// Not sealed with this secret: forged, or the secret was changed.
+    /// The seal does not match this secret: the token is forged, or the secret changed.
     WrongSeal,
-    /// The checksum holds but the context does not decode.
+    /// The checksum matches, but the context cannot be decoded.
     Malformed(DecodeError),
 }
 
@@ -93,24 +93,24 @@ impl core::error::Error for TokenError {
 }
 
 impl<A: ActorBytes> Token<A> {
-    /// The longest text there is.
+    /// The maximum length of a token's text.
     pub const MAX_TEXT_BYTES: usize = 65_536;
 
-    /// A token without a note.
+    /// Creates a token without a note.
     #[must_use]
     pub fn new(context: CausalContext<A>) -> Self {
         Self { context, note: Vec::new() }
     }
 
-    /// The text for a client that has read this from `place`.
+    /// Encodes the token for a client that has read `place`.
     ///
     /// # Errors
-    /// [`TokenError::TooLong`]: a context of a thousand UUID actors still fits.
+    /// [`TokenError::TooLong`] if the text exceeds the limit. A context of a thousand UUID actors fits.
     pub fn to_text(&self, place: &[u8]) -> Result<String, TokenError> {
         to_base64(&self.checked(PLAIN, place))
     }
 
-    /// Reads a token for use on `place`.
+    /// Decodes a token for use on `place`.
     ///
     /// # Errors
     /// [`TokenError`] if it is damaged, too new, sealed, or was read from another place.
@@ -174,7 +174,7 @@ fn version(bytes: &[u8]) -> Result<u8, TokenError> {
     }
 }
 
-/// The bytes before the checksums, if these are right.
+/// Verifies the checksums and returns the bytes before them.
 fn check_bytes<'a>(place: &[u8], bytes: &'a [u8]) -> Result<&'a [u8], TokenError> {
     let (body, found) = bytes.split_last_chunk::<CHECK_BYTES>().ok_or(TokenError::Damaged)?;
     let wanted = check(place, body);
@@ -214,8 +214,10 @@ mod seal {
 
     const MAC_BYTES: usize = 16;
 
-    /// A secret that makes tokens unforgeable: a client can use one it was given, on the place it was given for,
-    /// and cannot make one up (one that claims dots not yet written would delete them when they come).
+    /// A secret that makes tokens unforgeable.
+    ///
+    /// A client can use a sealed token only on the place it was issued for. Without a seal, a client could forge a
+    /// context that covers future dots, which would delete those writes on arrival.
     ///
     /// ```
     /// use causal::{CausalContext, Dot, Seal, Token, TokenError};
@@ -239,14 +241,14 @@ mod seal {
     }
 
     impl Seal {
-        /// Seals with this secret: 32 random bytes, the same on every node that shall accept the tokens.
+        /// Creates a seal from 32 random bytes. Every node that accepts the tokens needs the same secret.
         #[must_use]
         pub fn new(secret: &[u8; 32]) -> Self {
             let keyed = Hmac::new_from_slice(secret);
             Self { keyed: keyed.expect("a key may have any length") }
         }
 
-        /// The sealed text for a client that has read this from `place`.
+        /// Encodes and seals the token for a client that has read `place`.
         ///
         /// # Errors
         /// [`TokenError::TooLong`].
@@ -257,7 +259,7 @@ mod seal {
             to_base64(&bytes)
         }
 
-        /// Reads a sealed token for use on `place`. The seal is compared in constant time.
+        /// Decodes a sealed token for use on `place`. The seal is compared in constant time.
         ///
         /// # Errors
         /// [`TokenError`] if it is damaged, too new, was read from another place, or not sealed with this secret.
@@ -268,7 +270,7 @@ mod seal {
             }
             let (checked, mac) = bytes.split_last_chunk::<MAC_BYTES>().ok_or(TokenError::Damaged)?;
             let sealed_here = self.mac(place, checked).verify_truncated_left(mac).is_ok();
-            let body = check_bytes(place, checked)?; // after the seal, and only to say what is wrong
+            let body = check_bytes(place, checked)?; // after the MAC, only to give a more specific error
             if !sealed_here {
                 return Err(TokenError::WrongSeal);
             }

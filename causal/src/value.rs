@@ -1,4 +1,4 @@
-//! Values that have bytes: what a DVV set needs of its values to be bytes itself.
+//! The encoding of the values in a DVV set.
 
 use alloc::borrow::Cow;
 use alloc::boxed::Box;
@@ -7,14 +7,14 @@ use alloc::vec::Vec;
 
 use crate::Reason;
 
-/// A value with a canonical byte form: equal values have equal bytes, and only those bytes decode to them.
+/// A value with a canonical encoding: equal values have equal bytes, and only those bytes decode to them.
 pub trait ValueBytes: Sized {
-    /// This value's bytes.
+    /// Returns the value's encoding.
     fn bytes(&self) -> Cow<'_, [u8]>;
-    /// The value with exactly these bytes.
+    /// Decodes a value from all of `bytes`.
     ///
     /// # Errors
-    /// The [`Reason`] if they are no value's.
+    /// A [`Reason`] if the bytes are not a valid encoding.
     fn from_bytes(bytes: &[u8]) -> Result<Self, Reason>;
 }
 
@@ -45,7 +45,7 @@ impl ValueBytes for String {
     }
 }
 
-/// Eight bytes, the most significant first.
+/// Eight bytes, big endian.
 impl ValueBytes for u64 {
     fn bytes(&self) -> Cow<'_, [u8]> {
         Cow::Owned(self.to_be_bytes().to_vec())

@@ -1,11 +1,12 @@
-//! A causal history without gaps: per actor, everything up to a counter.
+//! Version vectors: causal histories without gaps.
 
 use crate::actor_map::ActorMap;
 use crate::interval_set::IN_RANGE;
 use crate::{Actor, CausalContext, Causality, Dot, MAX_COUNTER};
 
-/// The set `{(a, 1..=n)}` for each entry `a -> n`. Canonical: actors ascend, no entry is 0. Up to four actors
-/// need no heap.
+/// A map from actors to counters, where the entry `a -> n` stands for the dots `(a, 1..=n)`.
+///
+/// The representation is canonical: actors ascend and no entry is 0. Up to four actors need no heap.
 ///
 /// ```
 /// use causal::{Causality, Dot, VersionVector};
@@ -28,36 +29,37 @@ impl<A> Default for VersionVector<A> {
 }
 
 impl<A: Actor> VersionVector<A> {
-    /// The empty history.
+    /// Creates an empty vector.
     #[must_use]
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// The greatest counter seen of `actor`, 0 if none. O(log actors).
+    /// Returns the counter of `actor`, or 0. O(log actors).
     #[must_use]
     pub fn get(&self, actor: &A) -> u64 {
         self.entries.get(actor).copied().unwrap_or(0)
     }
 
-    /// Is the event in this history? O(log actors).
+    /// Returns whether the history contains `dot`. O(log actors).
     #[must_use]
     pub fn contains(&self, dot: &Dot<A>) -> bool {
         0 < dot.counter && dot.counter <= self.get(&dot.actor)
     }
 
-    /// Sees everything of the dot's actor up to the dot. O(log actors), O(actors) for a new one.
+    /// Adds `dot` and all earlier dots of its actor. O(log actors), or O(actors) for a new actor.
     ///
     /// # Panics
-    /// If the dot's counter is 0 or beyond [`MAX_COUNTER`]: it names no event.
+    /// If the counter is 0 or greater than [`MAX_COUNTER`].
     pub fn insert(&mut self, dot: Dot<A>) {
         assert!((1..=MAX_COUNTER).contains(&dot.counter), "{IN_RANGE}");
         let held = self.entries.entry(dot.actor, || 0);
         *held = (*held).max(dot.counter);
     }
 
-    /// Sees the next `by` events of `actor`, and gives the counter it has come to; nothing, and nothing is changed, if
-    /// that would pass [`MAX_COUNTER`]. O(log actors), O(actors) for a new one.
+    /// Adds `by` to the counter of `actor` and returns the new counter. O(log actors), or O(actors) for a new actor.
+    ///
+    /// Returns `None` and changes nothing if the counter would exceed [`MAX_COUNTER`].
     pub fn advance(&mut self, actor: &A, by: u64) -> Option<u64> {
         match self.entries.get_mut(actor) {
             Some(held) => {
@@ -73,29 +75,29 @@ impl<A: Actor> VersionVector<A> {
         }
     }
 
-    /// Adds everything `other` has seen (*merge*). O(actors of both).
+    /// Adds all dots of `other` (*merge*). O(actors of both).
     pub fn union(&mut self, other: &Self) {
         self.entries.merge(&other.entries, |ours, theirs| *ours = (*ours).max(*theirs), |theirs| *theirs);
     }
 
-    /// Has this history seen everything `other` has? O(actors of both).
+    /// Returns whether this history contains every dot of `other`. O(actors of both).
     #[must_use]
     pub fn covers(&self, other: &Self) -> bool {
         self.entries.all_of(&other.entries, |ours, theirs| ours.is_some_and(|ours| theirs <= ours))
     }
 
-    /// Set inclusion as an order. O(actors of both).
+    /// Compares by set inclusion. O(actors of both).
     #[must_use]
     pub fn compare(&self, other: &Self) -> Causality {
         self.entries.compare(&other.entries, |ours, theirs| (ours <= theirs, theirs <= ours))
     }
 
-    /// The entries, actors ascending.
+    /// Iterates over the entries by ascending actor.
     pub fn iter(&self) -> impl ExactSizeIterator<Item = (&A, u64)> + '_ {
         self.entries.iter().map(|(actor, counter)| (actor, *counter))
     }
 
-    /// Has it seen nothing?
+    /// Returns whether the vector is empty.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.entries.is_empty()
@@ -105,15 +107,16 @@ impl<A: Actor> VersionVector<A> {
         &self.entries
     }
 
-    /// For callers whose actors ascend and whose counters are at least 1.
+    /// Appends an entry. The actor must sort after all existing actors, and the counter must be at least 1.
     pub(crate) fn push(&mut self, actor: A, counter: u64) {
         let ascends = self.entries.push(actor, counter);
         debug_assert!(ascends && counter > 0, "canonical entries");
     }
 }
 
-/// A state that has no dense form, and the dot that stands in its way: one beyond a gap, or a live one that is older
-/// than one that is not live any more.
+/// The error for a state that has no dense form.
+///
+/// It holds the offending dot: one that follows a gap, or a live dot that is older than a removed one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Gap<A>(pub Dot<A>);
 
@@ -122,14 +125,14 @@ impl<A: core::fmt::Debug> core::fmt::Display for Gap<A> {
         let Dot { actor, counter } = &self.0;
         write!(
             f,
-            "dot ({actor:?}, {counter}) comes after a gap, or is live before one that is not: keep the form with gaps"
+            "dot ({actor:?}, {counter}) follows a gap, or is live while a newer dot is not: use CausalContext or Siblings"
         )
     }
 }
 
 impl<A: core::fmt::Debug> core::error::Error for Gap<A> {}
 
-/// The same history in the form without gaps. O(actors).
+/// Converts a context without gaps. O(actors).
 impl<A: Actor> TryFrom<&CausalContext<A>> for VersionVector<A> {
     type Error = Gap<A>;
 

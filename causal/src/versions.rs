@@ -1,12 +1,14 @@
-//! A DVV set that is dense while it can be and takes the form with gaps when it must.
+//! A DVV set that uses the dense form when possible, and the form with gaps otherwise.
 
 use crate::{
     Actor, CausalContext, Causality, Dot, DoubleSpentDot, DvvSet, Lease, MintError, Minter, Siblings, VersionVector,
 };
 
-/// The siblings of one place in the smaller of the two forms: the dense [`DvvSet`] as long as no actor's counters
-/// have a gap and its live dots are its newest ones, [`Siblings`] otherwise. Both forms are the same state under
-/// the same operations; which one is held follows from the state alone, so that equal states are equal values.
+/// The siblings of one place, in the smaller of two representations.
+///
+/// It is a dense [`DvvSet`] while no actor's counters have a gap and each actor's live dots are its newest, and
+/// [`Siblings`] otherwise. Both behave identically. The state alone determines the representation, so equal states
+/// compare equal.
 ///
 /// ```
 /// use causal::{CausalContext, Minter, Versions};
@@ -55,19 +57,19 @@ impl<A: Actor, V> From<DvvSet<A, V>> for Versions<A, V> {
 }
 
 impl<A: Actor, V: Clone> Versions<A, V> {
-    /// Nothing written, nothing seen.
+    /// Creates an empty set.
     #[must_use]
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// Is it held in the dense form?
+    /// Returns whether the set is in the dense form.
     #[must_use]
     pub fn is_dense(&self) -> bool {
         matches!(self.form, Form::Dense(_))
     }
 
-    /// The state in the form with gaps.
+    /// Converts to the representation that allows gaps.
     #[must_use]
     pub fn to_siblings(&self) -> Siblings<A, V> {
         match &self.form {
@@ -76,7 +78,7 @@ impl<A: Actor, V: Clone> Versions<A, V> {
         }
     }
 
-    /// The values, by ascending dot.
+    /// Iterates over the values by ascending dot.
     pub fn values(&self) -> impl Iterator<Item = &V> + '_ {
         let (dense, with_gaps) = match &self.form {
             Form::Dense(set) => (Some(set.ascending().map(|(_, value)| value)), None),
@@ -85,7 +87,7 @@ impl<A: Actor, V: Clone> Versions<A, V> {
         dense.into_iter().flatten().chain(with_gaps.into_iter().flatten())
     }
 
-    /// The live dots, ascending.
+    /// Returns the set of live dots.
     #[must_use]
     pub fn dots(&self) -> CausalContext<A> {
         match &self.form {
@@ -94,7 +96,7 @@ impl<A: Actor, V: Clone> Versions<A, V> {
         }
     }
 
-    /// How many values are live.
+    /// Returns the number of live values.
     #[must_use]
     pub fn len(&self) -> usize {
         match &self.form {
@@ -103,19 +105,19 @@ impl<A: Actor, V: Clone> Versions<A, V> {
         }
     }
 
-    /// Is no value live?
+    /// Returns whether no value is live.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
 
-    /// Has this place seen everything `context` has?
+    /// Returns whether this place has seen every dot of `context`.
     #[must_use]
     pub fn covers(&self, context: &CausalContext<A>) -> bool {
         self.context().covers(context)
     }
 
-    /// Everything seen. (*join* in the papers.)
+    /// Returns the causal context (*join* in the papers).
     #[must_use]
     pub fn context(&self) -> CausalContext<A> {
         match &self.form {
@@ -124,10 +126,10 @@ impl<A: Actor, V: Clone> Versions<A, V> {
         }
     }
 
-    /// Merges another state of the same place; says whether anything changed here.
+    /// Merges another state of the same place and returns whether this one changed.
     ///
     /// # Errors
-    /// [`DoubleSpentDot`] if one dot has two values; nothing is changed then.
+    /// [`DoubleSpentDot`] if one dot has two values; the set is unchanged.
     pub fn sync(&mut self, other: &Self) -> Result<bool, DoubleSpentDot<A>>
     where
         V: PartialEq,
@@ -143,7 +145,7 @@ impl<A: Actor, V: Clone> Versions<A, V> {
         Ok(changed)
     }
 
-    /// Removes what `seen` contains, and has seen all of it from now on.
+    /// Removes the values whose dots are in `seen`, and adds `seen` to the context.
     pub fn discard(&mut self, seen: &CausalContext<A>) {
         match (&mut self.form, VersionVector::try_from(seen)) {
             (Form::Dense(set), Ok(seen)) => set.discard(&seen),
@@ -155,11 +157,11 @@ impl<A: Actor, V: Clone> Versions<A, V> {
         }
     }
 
-    /// A write whose author has read `seen`, under a fresh dot of `minter`. Gives the dot. O(actors + values): the form
-    /// is made anew.
+    /// Writes `value` for an author that has read `seen`, and returns the new dot. O(actors + values), because the
+    /// representation is rebuilt.
     ///
     /// # Errors
-    /// Those of [`Siblings::update`]; nothing is changed then.
+    /// See [`Siblings::update`]; the set is unchanged.
     pub fn update<L: Lease<A>>(
         &mut self,
         seen: &CausalContext<A>,
@@ -172,13 +174,13 @@ impl<A: Actor, V: Clone> Versions<A, V> {
         Ok(dot)
     }
 
-    /// See [`Siblings::delta_since`].
+    /// Returns the delta for a replica with context `known`. See [`Siblings::delta_since`].
     #[must_use]
     pub fn delta_since(&self, known: &CausalContext<A>) -> Self {
         self.to_siblings().delta_since(known).into()
     }
 
-    /// The lattice order.
+    /// Compares in the lattice order.
     #[must_use]
     pub fn compare(&self, other: &Self) -> Causality {
         match (&self.form, &other.form) {

@@ -1,10 +1,10 @@
-//! What everybody has: the cut below which the past may be forgotten.
+//! Causal stability: tracks the dots that every member of a group has, whose history can be discarded.
 
 use alloc::collections::BTreeMap;
 
 use crate::{Actor, CausalContext, NodeClock};
 
-/// What each member of a fixed group is known to have incorporated, durably.
+/// The dots that each member of a fixed group is known to have stored durably.
 ///
 /// ```
 /// use causal::{Dot, NodeClock, Watermarks};
@@ -26,20 +26,20 @@ pub struct Watermarks<M, A> {
 }
 
 impl<M: Ord, A: Actor> Watermarks<M, A> {
-    /// Nothing known of any of the members.
+    /// Creates watermarks with an empty clock for each member.
     #[must_use]
     pub fn new(members: impl IntoIterator<Item = M>) -> Self {
         Self { known: members.into_iter().map(|member| (member, CausalContext::new())).collect() }
     }
 
-    /// A member says what it has incorporated. Clocks only grow, so that old news does no harm. Says whether it is
-    /// a member.
+    /// Records a member's clock, and returns `false` if `member` is not in the group. Clocks are merged, so a stale
+    /// report is harmless.
     pub fn advance(&mut self, member: &M, clock: &NodeClock<A>) -> bool {
         let known = self.known.get_mut(member);
         known.map(|known| known.union(clock.seen())).is_some()
     }
 
-    /// The dots every member has. Empty for a group without members: nobody is not everybody. O(members x runs).
+    /// Returns the dots that every member has. The cut of a group without members is empty. O(members x runs).
     #[must_use]
     pub fn stable_cut(&self) -> StableCut<A> {
         let all = self.known.values().cloned().reduce(|cut, known| cut.intersection(&known));
@@ -47,20 +47,20 @@ impl<M: Ord, A: Actor> Watermarks<M, A> {
     }
 }
 
-/// Dots that every member of a group has incorporated. Comes only from [`Watermarks::stable_cut`].
+/// The dots that every member of a group has incorporated. Only [`Watermarks::stable_cut`] creates one.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StableCut<A> {
     seen: CausalContext<A>,
 }
 
 impl<A: Actor> StableCut<A> {
-    /// Does every member have this event?
+    /// Returns whether every member has `dot`.
     #[must_use]
     pub fn contains(&self, dot: &crate::Dot<A>) -> bool {
         self.seen.contains(dot)
     }
 
-    /// The dots.
+    /// Returns the dots in the cut.
     #[must_use]
     pub fn seen(&self) -> &CausalContext<A> {
         &self.seen

@@ -1,4 +1,4 @@
-//! Cells: the entries that a server stores under their dots, and the rules by which they are read.
+//! Cells: the entries that a server stores under their dots, and the rules for reading them.
 
 pub(crate) mod decimal;
 pub(crate) mod entry;

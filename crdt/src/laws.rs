@@ -1,23 +1,24 @@
-//! What must hold of a data type that merges, checked for yours.
+//! A property-test harness that checks the CRDT laws for any data type.
 //!
-//! You give the type, its commands, and (if you like) a specification: what it should read, as a function of the events
-//! that are visible. The harness runs replicas through random schedules and through all short ones: edits, deltas that
-//! are lost, repeated and overtake each other, merges of states old and new, crashes that lose the tail. It checks that
+//! You provide the type, its commands and, optionally, a specification: the expected value as a function of the visible
+//! events. The harness runs replicas through random schedules and through all short ones. Schedules contain edits,
+//! lost, duplicated and reordered deltas, merges of old and new states, and crashes that lose the latest changes. It
+//! checks that:
 //!
-//! 1. merging is commutative, associative and idempotent *on the states that come up*, and an edit's delta is exactly
-//!    what the edit did;
-//! 2. whatever way the news went, one by one or in groups, all replicas end with the same state;
-//! 3. a state is the join of its parts, none of which can be left out, and a diff is enough and not more than enough;
-//! 4. every replica reads what the specification says, after every step;
-//! 5. what travels as bytes arrives as it was, and equal states have equal bytes ([`Sent`], for types that have bytes);
-//! 6. when everybody has everything, a context is one run of counters for each actor: nothing is left of the ways there;
-//! 7. nested in maps, and in maps of maps, all of this holds as well: nothing to write for that ([`Nested`]).
+//! 1. merging is commutative, associative and idempotent *on the states reached*, and an edit's delta has exactly the
+//!    effect of the edit;
+//! 2. all replicas converge, whether they receive states, single deltas or groups of deltas;
+//! 3. a state is the join of its parts, no part is redundant, and a diff is sufficient and minimal;
+//! 4. every replica matches the specification after every step;
+//! 5. encoding round-trips, and equal states have equal bytes ([`Sent`], for types with an encoding);
+//! 6. once every event is delivered, a context is one interval of counters per actor;
+//! 7. all of this also holds inside maps and nested maps, with no extra code ([`Nested`]).
 //!
-//! The short schedules are all those of four steps (`CRDT_LAWS_STEPS` may ask for more) by two replicas, for three
-//! pairs of commands. Not checked is the cost of operations.
+//! The short schedules have four steps (set `CRDT_LAWS_STEPS` for more) and two replicas, and cover three pairs of
+//! commands. The harness does not check the cost of operations.
 //!
-//! What fails, by a panic too, is cut down to the fewest steps, replicas and values, drawn as a space-time diagram, and
-//! comes with a line that runs it again.
+//! A failure or panic is shrunk to the fewest steps, replicas and values, and printed as a space-time diagram with
+//! instructions to reproduce it.
 //!
 //! ```should_panic
 //! use causal::{Actor, DotFun};
@@ -29,7 +30,7 @@
 //! struct Bid(u64);
 //! impl<A> Payload<A> for Bid {}
 //!
-//! /// The best bid. The bug: a bid replaces the ones before it, also by a lower one.
+//! /// The best bid. The bug: a new bid replaces earlier ones even if it is lower.
 //! #[derive(Clone, Debug, Default, PartialEq)]
 //! struct Auction {
 //!     bids: DotFun<Site, Bid>,
@@ -81,12 +82,12 @@ pub use sent::Sent;
 pub use sequence::{Change, Editing};
 pub use typed::{Specified, Typed};
 
-/// A replica in one of its lives: the actor of every type under test.
+/// One incarnation of a replica. It is the actor type of every type under test.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Site {
-    /// Which replica, from 0.
+    /// The replica's index, from 0.
     pub replica: u8,
-    /// The how-many-eth life, from 0: a crash begins another.
+    /// The incarnation number, from 0. A crash increments it.
     pub life: u8,
 }
 
@@ -107,85 +108,83 @@ impl causal::ActorBytes for Site {
     }
 }
 
-/// A replicated data type as the harness sees it. Types made of dot stores need not implement this: [`Typed`] does,
-/// given [`Specified`].
+/// A replicated data type under test. For a type built from dot stores, implement [`Specified`] and use [`Typed`].
 pub trait Subject: Clone {
-    /// What can be done to it.
+    /// An operation on the type.
     type Command: Arbitrary + Debug;
-    /// What it reads.
+    /// The result of a read.
     type Value: PartialEq + Debug;
-    /// What one command sends to the others.
+    /// The update that a command sends to other replicas.
     type Delta: Clone;
 
-    /// A replica that has seen nothing.
+    /// Creates an empty replica.
     fn start(site: Site) -> Self;
 
-    /// Does something when the wall clock shows `wall_ms`; gives what the others need, and the stamp of the event.
-    /// Nothing if the type refuses the command.
+    /// Executes a command at wall time `wall_ms`. Returns its delta and timestamp, or `None` if the type rejects it.
     fn run(&mut self, wall_ms: u64, command: &Self::Command) -> Option<(Self::Delta, Hlc)>;
 
-    /// Takes in a delta.
+    /// Applies a delta.
     fn apply(&mut self, delta: &Self::Delta);
 
-    /// Two deltas as one, if the type can do that.
+    /// Combines two deltas into one, if the type supports that.
     fn group(first: &Self::Delta, second: &Self::Delta) -> Option<Self::Delta> {
         let _ = (first, second);
         None
     }
 
-    /// Takes in a whole state.
+    /// Merges a whole state.
     fn merge(&mut self, other: &Self);
 
-    /// What it reads.
+    /// Returns the current value.
     fn value(&self) -> Self::Value;
 
-    /// Is it the same state (not only the same value)?
+    /// Returns whether the states are equal, not just their values.
     fn same(&self, other: &Self) -> bool;
 
-    /// Goes on as another actor: it has lost what it did last.
+    /// Switches to a new actor after a crash has lost the latest changes.
     fn renew(&mut self, site: Site);
 
-    /// What it should read. Nothing: there is no specification.
+    /// Returns the expected value for the visible events, or `None` if there is no specification.
     #[must_use]
     fn spec(visible: &Visible<'_, Self::Command>) -> Option<Self::Value> {
         let _ = visible;
         None
     }
 
-    /// The names of what lives in it, for the diagram.
+    /// Returns the names of the live dots, for the diagram.
     fn live(&self) -> BTreeSet<String> {
         BTreeSet::new()
     }
 
-    /// Whatever else must hold of a state.
+    /// Checks further invariants of a state.
     ///
     /// # Errors
-    /// What does not.
+    /// A description of the violated invariant.
     fn check(&self) -> Result<(), String> {
         Ok(())
     }
 
-    /// What must hold of a state that has everything there ever was.
+    /// Checks the invariants of a state that has received every event.
     ///
     /// # Errors
-    /// What does not.
+    /// A description of the violated invariant.
     fn check_complete(&self) -> Result<(), String> {
         Ok(())
     }
 }
 
-/// Something that was done.
+/// An executed command.
 #[derive(Clone, Debug)]
 pub struct Event<C> {
-    /// Its number in the run.
+    /// The event's index in the run.
     pub id: usize,
-    /// What.
+    /// The command.
     pub command: C,
-    /// Where.
+    /// The replica that executed it.
     pub site: Site,
-    /// When, by hybrid clock.
+    /// Its hybrid clock timestamp.
     pub at: Hlc,
-    /// The events that were visible there.
+    /// The ids of the events that were visible to that replica.
     pub past: BTreeSet<usize>,
 }
 
@@ -200,52 +199,51 @@ impl<'a, C> Visible<'a, C> {
         Self { events }
     }
 
-    /// The events, in the order of the run.
+    /// Iterates over the events in execution order.
     pub fn iter(&self) -> impl DoubleEndedIterator<Item = &'a Event<C>> + Clone + '_ {
         self.events.iter().copied()
     }
 
-    /// The events that `wanted` wants.
+    /// Returns the events whose command satisfies `wanted`.
     #[must_use]
     pub fn filter(&self, mut wanted: impl FnMut(&C) -> bool) -> Self {
         Self { events: self.iter().filter(|event| wanted(&event.command)).collect() }
     }
 
-    /// Has any visible event that `by` wants seen this one?
+    /// Returns whether `event` is in the past of a visible event whose command satisfies `by`.
     pub fn is_seen(&self, event: &Event<C>, mut by: impl FnMut(&C) -> bool) -> bool {
         self.iter().any(|later| later.past.contains(&event.id) && by(&later.command))
     }
 
-    /// The events that no other visible one has seen.
+    /// Iterates over the events that no other visible event has seen.
     pub fn maximal(&self) -> impl Iterator<Item = &'a Event<C>> + '_ {
         self.iter().filter(|event| !self.is_seen(event, |_| true))
     }
 
-    /// Of these events, the one that was last: greatest stamp, then greatest site.
+    /// Returns the latest of `events`, by timestamp and then by site.
     #[must_use]
     pub fn last_of(events: impl Iterator<Item = &'a Event<C>>) -> Option<&'a Event<C>> {
         events.max_by_key(|event| (event.at, event.site, event.id))
     }
 }
 
-/// Runs random schedules, and all short ones, and fails with a diagram if anything does not hold.
+/// Checks the laws on `runs` random schedules and on all short ones.
 ///
-/// A replica that took in news is marked `>` in the diagram, and where it came from `~`.
+/// In a failure's diagram, `>` marks the replica that changed and `~` the source of the update.
 ///
-/// A single schedule can be run again: set `CRDT_LAWS_SEED` to the seed that a failure names. `CRDT_LAWS_RUNS` is how
-/// many schedules are tried in place of `runs`.
+/// Set `CRDT_LAWS_SEED` to a failure's seed to rerun that schedule. `CRDT_LAWS_RUNS` overrides `runs`.
 ///
 /// # Panics
-/// If something does not hold; the message is the diagram. And if a new replica refuses every command: then nothing was
-/// checked.
+/// If a law is violated, with the diagram as the message. Also if a new replica rejects every command, because then
+/// nothing was checked.
 pub fn check<T: Subject>(mode: Mode, runs: u64) {
     if let Some(failure) = find::<T>(mode, runs) {
         panic!("{failure}");
     }
-    assert!(exhaustive::is_anything_accepted::<T>(), "a new replica refuses every command: there was nothing to check");
+    assert!(exhaustive::is_anything_accepted::<T>(), "a new replica rejects every command, so nothing was checked");
 }
 
-/// The smallest schedule that shows what is wrong, if any is found: for those who expect one.
+/// Returns a shrunk failing schedule, if one is found. Use it in tests that expect a failure.
 #[must_use]
 pub fn find<T: Subject>(mode: Mode, runs: u64) -> Option<Failure<T>> {
     if let Some(seed) = number("CRDT_LAWS_SEED") {
@@ -255,9 +253,9 @@ pub fn find<T: Subject>(mode: Mode, runs: u64) -> Option<Failure<T>> {
     (0..runs).find_map(|seed| try_seed(mode, seed)).or_else(|| exhaustive::find(mode))
 }
 
-/// A number from the environment.
+/// Reads a number from an environment variable.
 fn number(name: &str) -> Option<u64> {
-    std::env::var(name).ok().map(|text| text.parse().expect("a number"))
+    std::env::var(name).ok().map(|text| text.parse().expect("a CRDT_LAWS_* number"))
 }
 
 fn try_seed<T: Subject>(mode: Mode, seed: u64) -> Option<Failure<T>> {

@@ -1,18 +1,17 @@
-//! Exact decimals: sums that are the same in whatever order they are taken.
+//! Exact decimal numbers, whose sums do not depend on the order of addition.
 
 use std::cmp::Ordering;
 use std::fmt;
 use std::str::FromStr;
 
-/// Digits behind the point.
+/// The number of fractional digits.
 const PLACES: usize = 17;
-/// What one is, in units of the last place.
+/// The number 1, in units of the last fractional digit.
 const ONE: i128 = 10_i128.pow(PLACES as u32);
 
-/// A decimal with up to 17 digits behind the point, and an `i64` before it.
+/// A decimal number with an `i64` integer part and up to 17 fractional digits.
 ///
-/// Doubles do not add up: which of several sums comes out depends on the order, and replicas meet the same increments
-/// in different ones.
+/// Floating-point addition depends on order, and replicas receive the same increments in different orders.
 ///
 /// ```
 /// use crdt::Decimal;
@@ -27,62 +26,62 @@ const ONE: i128 = 10_i128.pow(PLACES as u32);
 #[cfg_attr(feature = "serde", serde(try_from = "(i64, i64)", into = "(i64, i64)"))]
 pub struct Decimal {
     whole: i64,
-    /// In units of the last place; of the sign of the whole, and less than one.
+    /// The fraction in units of 10^-17. It has the number's sign, and its magnitude is below `ONE`.
     part: i64,
 }
 
-/// A text or a pair of numbers is no [`Decimal`]: it is no number, or has more digits than fit.
+/// The error for input that is not a number, or has more digits than a [`Decimal`] holds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct NotADecimal;
 
 impl fmt::Display for NotADecimal {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "no decimal with up to {PLACES} digits behind the point and at most an i64 before it")
+        write!(f, "not a decimal with an i64 integer part and at most {PLACES} fractional digits")
     }
 }
 
 impl std::error::Error for NotADecimal {}
 
 impl Decimal {
-    /// Without the digits behind the point.
+    /// Returns the integer part.
     #[must_use]
     pub fn whole(self) -> i64 {
         self.whole
     }
 
-    /// Those digits: so many units of the seventeenth place, of the sign of the whole.
+    /// Returns the fractional part in units of 10^-17, with the number's sign.
     #[must_use]
     pub fn part(self) -> i64 {
         self.part
     }
 
-    /// Has it no digits behind the point?
+    /// Returns whether the fractional part is zero.
     #[must_use]
     pub fn is_whole(self) -> bool {
         self.part == 0
     }
 
-    /// From the whole and the units of the seventeenth place; nothing if they are not of one sign, or the units come to
-    /// a whole.
+    /// Builds a decimal from an integer part and a fraction in units of 10^-17. Returns `None` if their signs differ or
+    /// the fraction's magnitude is 1 or more.
     #[must_use]
     pub fn from_parts(whole: i64, part: i64) -> Option<Self> {
         let is_one = i128::from(part).abs() < ONE && (whole == 0 || part == 0 || (whole < 0) == (part < 0));
         is_one.then_some(Self { whole, part })
     }
 
-    /// The sum, if it fits.
+    /// Returns the sum, or `None` on overflow.
     #[must_use]
     pub fn checked_add(self, other: Self) -> Option<Self> {
         Self::of(self.units() + other.units())
     }
 
-    /// The difference, if it fits.
+    /// Returns the difference, or `None` on overflow.
     #[must_use]
     pub fn checked_sub(self, other: Self) -> Option<Self> {
         Self::of(self.units() - other.units())
     }
 
-    /// What the text says, if it is the one form in which this number is written.
+    /// Parses `text` if it is in canonical form, the one that `Display` writes.
     #[must_use]
     pub fn canonical(text: &[u8]) -> Option<Self> {
         let text = std::str::from_utf8(text).ok()?;
@@ -98,12 +97,12 @@ impl Decimal {
         Some(Self { whole: i64::try_from(units / ONE).ok()?, part: (units % ONE) as i64 })
     }
 
-    /// The text of so many units; beyond 64 bits, without the digits behind the point.
+    /// Formats a number of units. If the integer part exceeds 64 bits, the fraction is dropped.
     pub(crate) fn text_of(units: i128) -> String {
         Self::of(units).map_or_else(|| (units / ONE).to_string(), |number| number.to_string())
     }
 
-    /// The nearest there is.
+    /// Converts a number of units, saturating at the limits of `i64`.
     pub(crate) fn saturating(units: i128) -> Self {
         Self::of(units).unwrap_or(Self { whole: if units < 0 { i64::MIN } else { i64::MAX }, part: 0 })
     }
@@ -141,7 +140,7 @@ impl PartialOrd for Decimal {
     }
 }
 
-/// Without zeros that say nothing.
+/// Writes no leading or trailing zeros.
 impl fmt::Display for Decimal {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         if self.part == 0 {
@@ -153,7 +152,7 @@ impl fmt::Display for Decimal {
     }
 }
 
-/// Digits with a point, a sign and an exponent, if they are there.
+/// Parses digits with an optional sign, decimal point and exponent.
 impl FromStr for Decimal {
     type Err = NotADecimal;
 

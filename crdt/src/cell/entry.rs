@@ -1,47 +1,47 @@
 //! The payload of a live dot in a stored cell.
 //!
-//! A cell is one place of a key: the value of a string, a member of a set, a field of a hash. What a dot says
-//! there is one of four things, whatever the type of the key.
+//! A cell is one place within a key: a string's value, a set member or a hash field. Each of its dots holds one of four
+//! kinds of content, whatever the key's type.
 
 use causal::Hlc;
 
 use crate::{Seen, Tally};
 
-/// What one live dot of a cell says, and when it was said.
+/// The content and timestamp of one live dot in a cell.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub struct Entry<A> {
-    /// When, by the coordinator's hybrid logical clock.
+    /// The time of the write, by the coordinator's hybrid logical clock.
     pub at: Hlc,
-    /// What.
+    /// The payload.
     pub content: Content<A>,
 }
 
-/// The kinds of things a live dot can say.
+/// The payload of an [`Entry`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub enum Content<A> {
-    /// A register was written. `seen`: the increments the write replaced, see [`Tally`].
+    /// A register write. `seen` records the increments that it replaced; see [`Tally`].
     Value {
         /// The bytes written.
         #[cfg_attr(feature = "serde", serde(with = "serde_bytes"))]
         bytes: Vec<u8>,
-        /// What the write has seen of each counter run here.
+        /// The progress of each counter run that the write had seen.
         seen: Vec<Seen<A>>,
     },
     /// A member was added.
     Member,
     /// An actor's running total of increments.
     Tally(Tally),
-    /// Increments were removed and nothing was put in their place.
+    /// A removal of increments that wrote no new value.
     Reset {
-        /// What the removal has seen of each run.
+        /// The progress of each counter run that the removal had seen.
         seen: Vec<Seen<A>>,
     },
 }
 
 impl<A> Content<A> {
-    /// What this dot has seen of counter runs.
+    /// Returns the marks that this entry records for counter runs.
     #[must_use]
     pub fn seen(&self) -> &[Seen<A>] {
         match self {

@@ -1,9 +1,10 @@
-//! The merge rules of the types that a server stores in [cells](crate::cell::rules::reading::Cell), one module for each.
+//! Merge rules for the types that a server stores in [cells](crate::cell::rules::reading::Cell), one module per rule.
 //!
-//! The types in the root of this crate keep a causal context of their own and suit an application that holds them in memory.
-//! A server shares one context among all keys of a partition, and reads each cell by itself. These rules are functions of a
-//! cell's live entries, so replicas with the same entries agree. [`reading::siblings`](crate::cell::rules::reading::siblings) orders the
-//! concurrent values of strings, fields and scores.
+//! The types at the root of this crate live under a causal context of their own and suit applications that hold them in
+//! memory. A server shares one context among all keys of a partition and reads each cell separately. These rules are
+//! functions of a cell's live entries, so replicas with the same entries agree.
+//! [`reading::siblings`](crate::cell::rules::reading::siblings) orders the concurrent values of strings, fields and
+//! scores.
 
 mod label;
 pub mod number;

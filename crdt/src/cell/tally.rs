@@ -1,23 +1,21 @@
-//! Resettable counters, exact and bounded.
+//! Resettable counters that are exact and use bounded space.
 //!
-//! One dot per increment would be exact but grows; folding increments into one dot is bounded, but a reset that
-//! saw only the older dot would then be undone (the anomaly of embedded counters elsewhere). So an actor keeps
-//! *one* live dot per counter, with the running total of its *run*; a reset records, per run, the last total it
-//! has seen; and the value is the sum of totals minus what resets have seen of the same run:
+//! One dot per increment is exact but grows without bound. Folding increments into one dot is bounded, but undoes a
+//! reset that saw only the older dot (the known anomaly of embedded counters). So each actor keeps *one* live dot per
+//! counter, a *tally*, with the running total of its *run* of increments. A reset records the last total that it saw of
+//! each run, a *mark*:
 //!
-//! `value = sum over live tallies of (total - total at the last mark)`, the last mark being the newest that the
-//! tally itself or any live reset knows of its run. A run is named by its first dot, so one that was reset away
-//! entirely and begun anew is another run.
+//! `value = sum over live tallies of (total - total at the last mark)`. The last mark is the run's newest mark in the
+//! tally or in any live reset. A run is named by its first dot, so an actor whose tally was removed starts a new run.
 //!
-//! Each tally replaces the one before it. If one was lost everywhere (its author's disk, before anybody heard of it),
-//! both its neighbours are live for good: totals are running ones, so the latest of a run has the others in it, and
-//! counts alone.
+//! Each tally replaces the previous one. If a tally is lost with its author's disk before it is replicated, the tallies
+//! before and after it both stay live. Totals are cumulative, so only the latest tally of a run is counted.
 
 use causal::{Actor, Dot};
 
 use crate::Decimal;
 
-/// How far something has seen a run: up to the actor's `upto`-th event, when the total was `total`.
+/// A position in a run of increments: the actor's event `upto`, at which the run's total was `total`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub struct Mark {
@@ -35,17 +33,17 @@ pub struct Tally {
     pub run: u64,
     /// Sum of all increments of the run.
     pub total: Decimal,
-    /// What resets had seen of this run, as far as its actor knew.
+    /// The newest mark of a reset on this run that the actor knew of.
     pub reset: Mark,
 }
 
-/// What a reset has seen of one run.
+/// The position up to which a reset has seen one run.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub struct Seen<A> {
     /// The first dot of the run.
     pub run: Dot<A>,
-    /// How far.
+    /// The last position seen.
     pub mark: Mark,
 }
 
@@ -57,7 +55,7 @@ pub struct Tallies<A> {
 }
 
 impl<A: Actor> Tallies<A> {
-    /// A view from its live parts.
+    /// Builds a view from live tallies and the marks of live resets.
     pub fn new<'a>(
         live: impl IntoIterator<Item = (&'a Dot<A>, &'a Tally)>,
         seen: impl IntoIterator<Item = &'a Seen<A>>,
@@ -85,13 +83,13 @@ impl<A: Actor> Tallies<A> {
         if known.upto > own.upto { known } else { own }
     }
 
-    /// Is nothing counted here?
+    /// Returns whether there is no live tally.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.live.is_empty()
     }
 
-    /// The sum of the increments that no visible reset has seen; saturates at the ends of `i64`.
+    /// Returns the sum of the increments that no visible reset has seen, saturating at the limits of `i64`.
     #[must_use]
     pub fn value(&self) -> Decimal {
         Decimal::saturating(self.units())
@@ -100,14 +98,14 @@ impl<A: Actor> Tallies<A> {
     pub(crate) fn units(&self) -> i128 {
         let counted = self.live.iter().filter(|(dot, tally)| self.is_latest(dot, tally)).map(|(dot, tally)| {
             let mark = self.mark(&run_of(dot, tally), tally.reset);
-            // Whoever has seen a later event of the run has seen this one.
+            // A mark at or after this dot covers the whole tally.
             let is_seen = mark.upto >= dot.counter;
             if is_seen { 0 } else { tally.total.units() - mark.total.units() }
         });
         counted.fold(0, i128::saturating_add)
     }
 
-    /// Is no later tally of its run live?
+    /// Returns whether this is the latest live tally of its run.
     fn is_latest(&self, dot: &Dot<A>, tally: &Tally) -> bool {
         let is_later = |(other, later): &(Dot<A>, Tally)| {
             other.actor == dot.actor && later.run == tally.run && other.counter > dot.counter
@@ -115,8 +113,8 @@ impl<A: Actor> Tallies<A> {
         !self.live.iter().any(is_later)
     }
 
-    /// The tally that carries `actor`'s contribution on by `amount` under the new dot `dot`, and the dot it
-    /// replaces. `None` if the running total would not fit.
+    /// Returns the tally that adds `amount` to the actor's total under the new `dot`, and the dot that it replaces.
+    /// Returns `None` if the total would overflow.
     #[must_use]
     pub fn increment(&self, dot: &Dot<A>, amount: Decimal) -> Option<(Tally, Option<Dot<A>>)> {
         let Some((last, tally)) = self.live.iter().rev().find(|(live, _)| live.actor == dot.actor) else {
@@ -127,8 +125,8 @@ impl<A: Actor> Tallies<A> {
         Some((Tally { run: tally.run, total, reset }, Some(last.clone())))
     }
 
-    /// What a reset that sees all of this has to record: every live run up to its latest dot, and whatever
-    /// earlier resets recorded.
+    /// Returns the marks that a reset of this counter must record: each live run up to its latest dot, and the marks of
+    /// earlier resets.
     #[must_use]
     pub fn reset(&self) -> Vec<Seen<A>> {
         let mut all = self.clone();
@@ -139,7 +137,7 @@ impl<A: Actor> Tallies<A> {
         all.seen
     }
 
-    /// Does some live tally still need this mark to be read rightly?
+    /// Returns whether the value of a live tally still depends on this mark.
     #[must_use]
     pub fn needs(&self, seen: &Seen<A>) -> bool {
         self.live.iter().any(|(dot, tally)| run_of(dot, tally) == seen.run && tally.reset.upto < seen.mark.upto)

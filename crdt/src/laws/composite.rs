@@ -1,4 +1,4 @@
-//! The rules of types made of other types: they follow from those of their parts.
+//! Specifications of composite types, derived from those of their parts.
 
 use quickcheck::{Arbitrary, Gen};
 
@@ -39,16 +39,16 @@ impl Specified for ZSet<Site, u8> {
     }
 }
 
-/// What can be done to a place of a document.
+/// A command on one place in a document.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Writing {
-    /// A value is written.
+    /// Writes a register value.
     Register(u8),
-    /// Something is added to it as to a counter.
+    /// Increments the place as a counter.
     Counter(u8),
-    /// Something is done to it as to a set.
+    /// Edits the place as a set.
     Set(Keeping),
-    /// Whatever it is as, it is removed.
+    /// Removes the place, whatever its type.
     Clear,
 }
 
@@ -74,7 +74,7 @@ impl Arbitrary for Writing {
 
 impl Specified for Document<Site> {
     type Command = Writing;
-    /// As a register, as a counter, as a set.
+    /// The place read as a register, a counter and a set.
     type Value = (Vec<i64>, i64, Vec<i64>);
 
     fn run(edit: &mut Edit<'_, Self>, command: &Writing) -> Result<(), Error<Site>> {

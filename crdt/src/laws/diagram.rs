@@ -1,4 +1,4 @@
-//! A failure as a space-time diagram: in text, and as a picture.
+//! Renders a failure as a space-time diagram, in text or SVG.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -13,7 +13,7 @@ impl<T: Subject> Failure<T> {
         used.map_or(1, |last| last + 1).min(REPLICAS)
     }
 
-    /// The dots on which the replicas differ at the end: one of them has it live, another does not.
+    /// Returns the dots that are live on only some replicas at the end, or all live dots if the replicas agree.
     #[must_use]
     pub fn guilty_dots(&self) -> BTreeSet<String> {
         let Some(last) = self.trace.last() else { return BTreeSet::new() };
@@ -24,7 +24,7 @@ impl<T: Subject> Failure<T> {
         if guilty.is_empty() { any } else { guilty }
     }
 
-    /// The diagram as an SVG picture: time runs to the right, one line for each replica, arrows where news travels.
+    /// Renders the diagram as SVG. Time runs to the right, each replica is a line, and updates connect the lines.
     #[must_use]
     pub fn to_svg(&self) -> String {
         const COLUMN: usize = 190;
@@ -66,7 +66,7 @@ fn escaped(text: &str) -> String {
 
 impl<T: Subject> fmt::Display for Failure<T> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        writeln!(f, "{} ({:?} news), after {} of {} steps:", self.law, self.mode, self.after, self.steps.len())?;
+        writeln!(f, "{} ({:?} mode), after {} of {} steps:", self.law, self.mode, self.after, self.steps.len())?;
         let replicas = self.replicas();
         let width = |column: &dyn Fn(&Trace) -> usize| self.trace.iter().map(column).max().unwrap_or(0).max(4);
         let step_width = width(&|trace| trace.step.chars().count());
@@ -93,11 +93,11 @@ impl<T: Subject> fmt::Display for Failure<T> {
         }
         let guilty = self.guilty_dots();
         if !guilty.is_empty() {
-            writeln!(f, "dots in question: {}", guilty.into_iter().collect::<Vec<_>>().join(", "))?;
+            writeln!(f, "dots involved: {}", guilty.into_iter().collect::<Vec<_>>().join(", "))?;
         }
         match self.seed {
-            Some(seed) => write!(f, "again: CRDT_LAWS_SEED={seed}, and the same test"),
-            None => write!(f, "again: the same test tries all short schedules"),
+            Some(seed) => write!(f, "to reproduce: run this test with CRDT_LAWS_SEED={seed}"),
+            None => write!(f, "to reproduce: run this test again (found by exhaustive search)"),
         }
     }
 }

@@ -1,5 +1,5 @@
-//! All schedules of four steps, or as many as `CRDT_LAWS_STEPS` says, by two replicas, with two commands at a time:
-//! several pairs of commands, the first of which changes a fresh replica.
+//! Explores all schedules of four steps (or `CRDT_LAWS_STEPS`) on two replicas, for several pairs of commands. The
+//! first command of each pair changes an empty replica.
 
 use quickcheck::{Arbitrary, Gen};
 
@@ -8,11 +8,11 @@ use super::run::{Failure, World, run};
 use super::schedule::{Mode, Step};
 use super::shrink::shrink;
 
-/// How long the schedules are unless told otherwise: each step more takes some ten times as long.
+/// The default schedule length. Each extra step takes about ten times as long.
 const STEPS: usize = 4;
 const REPLICAS: usize = 2;
 
-/// How many pairs of commands are tried.
+/// The number of command pairs to try.
 const PAIRS: usize = 3;
 
 pub(crate) fn find<T: Subject>(mode: Mode) -> Option<Failure<T>> {
@@ -23,7 +23,7 @@ pub(crate) fn find<T: Subject>(mode: Mode) -> Option<Failure<T>> {
     found.map(shrink)
 }
 
-/// Different commands, some two dozen.
+/// Generates up to 24 distinct commands.
 fn kinds<T: Subject>() -> Vec<T::Command> {
     let mut g = Gen::from_size_and_seed(4, 1);
     let mut kinds: Vec<T::Command> = Vec::new();
@@ -35,13 +35,12 @@ fn kinds<T: Subject>() -> Vec<T::Command> {
     kinds
 }
 
-/// Can anything be done to a new replica? If not, no schedule has an event.
+/// Returns whether a new replica accepts any command. If not, no schedule has an event.
 pub(crate) fn is_anything_accepted<T: Subject>() -> bool {
     kinds::<T>().iter().any(|command| T::start(super::Site::default()).run(0, command).is_some())
 }
 
-/// Pairs of different commands, of which the first does something to a replica that has seen nothing, and the second
-/// something to one that has seen the first.
+/// Picks pairs of distinct commands where the first changes an empty replica and the second changes the result.
 fn pairs<T: Subject>() -> Vec<[T::Command; 2]> {
     let kinds = kinds::<T>();
     let changes = |before: &T, command: &T::Command| {
@@ -70,7 +69,7 @@ fn deeper<T: Subject>(
     if steps.len() == length {
         return if world.quiesce().is_err() { run::<T>(mode, steps.clone()) } else { None };
     }
-    // Until something has happened, the replicas are as good as each other.
+    // Before the first event, the replicas are interchangeable.
     let replicas = if world.events() == 0 { 1 } else { REPLICAS };
     for step in next(mode, commands, world.events(), replicas) {
         let mut after = world.clone();

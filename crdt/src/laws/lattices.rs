@@ -1,4 +1,4 @@
-//! The lattices of this crate, as the harness sees them.
+//! Harness adapters and specifications for this crate's lattices.
 
 use std::fmt::Debug;
 
@@ -17,30 +17,30 @@ pub struct Owned<L> {
     state: L,
 }
 
-/// What the harness needs of a lattice.
+/// The commands and specification of a lattice under test.
 pub trait SpecifiedLattice: Entries<Site> {
-    /// What can be done to it.
+    /// An operation on the lattice.
     type Command: Arbitrary + Debug;
-    /// What it reads.
+    /// The result of a read.
     type Value: PartialEq + Debug;
 
-    /// Does it, and gives the delta; nothing if it refuses.
+    /// Executes a command and returns its delta, or `None` if the lattice rejects it.
     fn act(owner: &mut Owner<Site, Self>, command: &Self::Command) -> Option<Self>;
 
-    /// What it reads.
+    /// Returns the current value.
     fn read(&self) -> Self::Value;
 
-    /// What it should read, given the events that are visible. Nothing: there is no specification.
+    /// Returns the expected value for the visible events, or `None` if there is no specification.
     #[must_use]
     fn spec(visible: &Visible<'_, Self::Command>) -> Option<Self::Value> {
         let _ = visible;
         None
     }
 
-    /// Whatever else must hold of a state.
+    /// Checks further invariants of a state.
     ///
     /// # Errors
-    /// What does not.
+    /// A description of the violated invariant.
     fn holds(&self) -> Result<(), String> {
         Ok(())
     }
@@ -64,7 +64,7 @@ impl<L: SpecifiedLattice> Subject for Owned<L> {
 
     fn apply(&mut self, delta: &L) {
         self.state.join(delta);
-        assert!(delta.is_within(&self.state), "what was joined is there");
+        assert!(delta.is_within(&self.state), "a joined delta must be within the state");
     }
 
     fn group(first: &L, second: &L) -> Option<L> {
@@ -102,14 +102,14 @@ impl<L: SpecifiedLattice> Subject for Owned<L> {
             joined.for_each(|(_, part)| state.join(part));
             state
         };
-        holds("a state is the join of its parts", join(None) == self.state)?;
+        holds("a state differs from the join of its parts", join(None) == self.state)?;
         for (at, part) in parts.iter().enumerate() {
             let mut behind = join(Some(at));
-            holds("no part can be left out", behind != self.state)?;
+            holds("a part of the state is redundant", behind != self.state)?;
             let diff = self.state.diff(&behind);
-            holds("a diff says nothing that is known", diff == *part)?;
+            holds("a diff is not minimal", diff == *part)?;
             behind.join(&diff);
-            holds("a diff is enough", behind == self.state)?;
+            holds("a diff is incomplete", behind == self.state)?;
         }
         self.state.holds()
     }
@@ -156,7 +156,7 @@ impl SpecifiedLattice for PnCounter<Site> {
     }
 }
 
-/// `Add` adds, `Set` hands rights to the next replica, `Clear` takes.
+/// `Add` increments, `Set` transfers rights to the next replica, and `Clear` decrements.
 impl SpecifiedLattice for BoundedCounter<Site> {
     type Command = Counting;
     type Value = u128;
@@ -182,16 +182,16 @@ impl SpecifiedLattice for BoundedCounter<Site> {
             Counting::Set(_) => 0,
         };
         let sum: i128 = visible.iter().map(|event| change(event.command)).sum();
-        Some(u128::try_from(sum).expect("what was taken had been added"))
+        Some(u128::try_from(sum).expect("the counter must not go below zero"))
     }
 
     fn holds(&self) -> Result<(), String> {
         let rights: u128 = self.holders().iter().map(|(_, rights)| u128::from(*rights)).sum();
-        if rights >= self.value() { Ok(()) } else { Err(format!("{rights} rights for {}", self.value())) }
+        if rights >= self.value() { Ok(()) } else { Err(format!("only {rights} rights for value {}", self.value())) }
     }
 }
 
-/// Grown by anybody: nobody can have forgotten anything.
+/// Specifies lattices that have no per-actor state, so that any replica can add to them.
 macro_rules! grown_by_anybody {
     ($($type:ty: $value:ty, $add:expr, $read:expr, $spec:expr;)*) => {$(
         impl SpecifiedLattice for $type {

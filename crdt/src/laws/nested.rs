@@ -1,4 +1,4 @@
-//! Every type in a map, for free: the specification of the map follows from that of the type.
+//! Derives the specification of a map from that of its value type.
 
 use std::collections::BTreeMap;
 
@@ -7,15 +7,15 @@ use quickcheck::{Arbitrary, Gen};
 use super::{Event, Site, Specified, Visible};
 use crate::{AwMap, Edit, Error};
 
-/// A type of your own as the value of a map.
+/// A map whose values are the type under test.
 pub type Nested<S> = AwMap<u8, S>;
 
-/// What can be done to a map.
+/// A command on a map.
 #[derive(Clone, Debug)]
 pub enum In<C> {
-    /// Something, to the value of a key.
+    /// Executes a command on a key's value.
     At(u8, C),
-    /// The key is removed.
+    /// Removes a key.
     Remove(u8),
 }
 
@@ -37,7 +37,7 @@ impl<C: Arbitrary> Arbitrary for In<C> {
 
 impl<S: Specified> Specified for Nested<S> {
     type Command = In<S::Command>;
-    /// Keys that read as if nothing had ever happened there are left out.
+    /// Keys whose value reads as the default are omitted.
     type Value = BTreeMap<u8, S::Value>;
 
     fn run(edit: &mut Edit<'_, Self>, command: &Self::Command) -> Result<(), Error<Site>> {

@@ -1,31 +1,31 @@
-//! Runs a schedule and holds every replica against the laws.
+//! Runs a schedule and checks every replica against the laws.
 
 use std::collections::BTreeSet;
 
 use super::schedule::{Mode, REPLICAS, Step};
 use super::{Event, Site, Subject, Visible};
 
-/// A schedule that shows what is wrong.
+/// A schedule that violates a law.
 pub struct Failure<T: Subject> {
-    /// How the news travelled.
+    /// The delivery model.
     pub mode: Mode,
     /// The steps.
     pub steps: Vec<Step<T::Command>>,
-    /// After which of them it showed; all of them: at the end, when everybody had everything.
+    /// The number of steps executed before the violation. A violation in the final convergence check counts all steps.
     pub after: usize,
-    /// What does not hold.
+    /// A description of the violation.
     pub law: String,
-    /// The seed of the run it was found in, if it was a random one.
+    /// The seed, if the schedule was random.
     pub seed: Option<u64>,
-    /// What each replica read after each step, and what the step did.
+    /// Each step's description, and the value of every replica after it.
     pub(crate) trace: Vec<Trace>,
 }
 
-/// What a step did, for the diagram.
+/// One row of the diagram.
 #[derive(Clone, Debug)]
 pub(crate) struct Trace {
     pub(crate) step: String,
-    /// Which replica changed, and where the news came from.
+    /// The replica that changed, and the source of the update.
     pub(crate) at: Option<usize>,
     pub(crate) from: Option<usize>,
     pub(crate) values: Vec<String>,
@@ -80,16 +80,16 @@ impl<T: Subject> Clone for World<T> {
     }
 }
 
-/// What panics does not hold either.
+/// Runs `work`, turning a panic into a violation.
 fn without_panic<R>(work: impl FnOnce() -> Result<R, String>) -> Result<R, String> {
     std::panic::catch_unwind(std::panic::AssertUnwindSafe(work)).unwrap_or_else(|panic| {
         let said = panic.downcast_ref::<String>().cloned();
         let said = said.or_else(|| panic.downcast_ref::<&str>().map(|said| (*said).to_owned()));
-        Err(format!("it panics: {}", said.unwrap_or_default()))
+        Err(format!("the type panics: {}", said.unwrap_or_default()))
     })
 }
 
-/// Whom a step changed, and whose news it was.
+/// The replica that a step changed, and the source of the update.
 type Changed = Option<(usize, Option<usize>)>;
 
 impl<T: Subject> World<T> {
@@ -103,7 +103,7 @@ impl<T: Subject> World<T> {
         Self { mode, replicas: (0..replicas).map(replica).collect(), events: Vec::new(), deltas: Vec::new() }
     }
 
-    /// Is a replica as it is in another world: would going on from there only repeat what goes on from here?
+    /// Returns whether replica `at` is the same in both worlds, in which case exploring further would repeat work.
     pub(crate) fn is_as_in(&self, other: &Self, at: usize) -> bool {
         let (here, there) = (&self.replicas[at], &other.replicas[at]);
         here.visible == there.visible && here.life == there.life && here.state.same(&there.state)
@@ -140,12 +140,12 @@ impl<T: Subject> World<T> {
         let mut by_delta = before.clone();
         by_delta.apply(&delta);
         if !by_delta.same(&replica.state) {
-            return Err("an edit's delta is what the edit did".to_owned());
+            return Err("an edit and its delta give different states".to_owned());
         }
         let mut again = replica.state.clone();
         again.merge(&before);
         if !again.same(&replica.state) {
-            return Err("an edit's outcome has everything that was there before".to_owned());
+            return Err("the state after an edit does not include the state before it".to_owned());
         }
         let (id, past) = (self.events.len(), replica.visible.clone());
         let site = Site { replica: at as u8, life: replica.life };
@@ -196,8 +196,8 @@ impl<T: Subject> World<T> {
         self.reads_as_specified(replica)
     }
 
-    /// A delta that overtakes others shows part of what they did (that it replaced them), so that which events are
-    /// visible is no longer a plain question; what then matters is where it ends.
+    /// Compares a replica with the specification, except in `Unordered` mode. There a delta that overtakes others
+    /// reveals part of their effect (it replaced them), so visibility is ill-defined and only convergence is checked.
     fn reads_as_specified(&self, replica: &Replica<T>) -> Result<(), String> {
         if self.mode == Mode::Unordered {
             return Ok(());
@@ -205,10 +205,10 @@ impl<T: Subject> World<T> {
         let (Some(expected), read) = (T::spec(&self.visible(&replica.visible)), replica.state.value()) else {
             return Ok(());
         };
-        if read == expected { Ok(()) } else { Err(format!("it reads {read:?}, and should read {expected:?}")) }
+        if read == expected { Ok(()) } else { Err(format!("reads {read:?} but should read {expected:?}")) }
     }
 
-    /// Everybody gets everything, by every way there is.
+    /// Delivers every event to every replica, as states, deltas and groups, and checks convergence.
     pub(crate) fn quiesce(&self) -> Result<(), String> {
         without_panic(|| self.try_quiesce())
     }
@@ -222,15 +222,15 @@ impl<T: Subject> World<T> {
         let states: Vec<&T> = self.replicas.iter().map(|replica| &replica.state).collect();
         for x in &states {
             if !join(x, x).same(x) {
-                return Err("merging a state with itself changes nothing".to_owned());
+                return Err("merge is not idempotent".to_owned());
             }
             for y in &states {
                 if !join(x, y).same(&join(y, x)) {
-                    return Err("merging does not depend on who merges whom".to_owned());
+                    return Err("merge is not commutative".to_owned());
                 }
                 for z in &states {
                     if !join(&join(x, y), z).same(&join(x, &join(y, z))) {
-                        return Err("merging does not depend on what is merged first".to_owned());
+                        return Err("merge is not associative".to_owned());
                     }
                 }
             }
@@ -241,7 +241,7 @@ impl<T: Subject> World<T> {
             all.visible.extend(&other.visible);
         }
         if self.mode == Mode::Crashes {
-            return self.reads_as_specified(&all); // what was lost everywhere but in an old delta stays lost
+            return self.reads_as_specified(&all); // an event that survives only in an old delta stays lost
         }
         all.visible = (0..self.events.len()).collect();
         for (at, replica) in self.replicas.iter().enumerate() {
@@ -258,12 +258,12 @@ impl<T: Subject> World<T> {
             if let Some(group) = grouped {
                 by_group.apply(&group);
                 if !by_group.same(&replica.state) {
-                    return Err("a group of deltas does what the deltas do".to_owned());
+                    return Err("grouped and single deltas give different states".to_owned());
                 }
             }
             if !replica.state.same(&all.state) {
                 let differ = (replica.state.value(), all.state.value());
-                return Err(format!("deltas and merges end in the same state: {:?}, {:?}", differ.0, differ.1));
+                return Err(format!("deltas and merges give different states: {:?}, {:?}", differ.0, differ.1));
             }
             replica.visible.clone_from(&all.visible);
             replica.state.check_complete()?;
@@ -273,7 +273,7 @@ impl<T: Subject> World<T> {
     }
 
     fn trace(&self, step: String, changed: Changed) -> Trace {
-        // What panics here has done so before, and is drawn.
+        // A panic here has already been reported by the step; show it in the diagram.
         let read = |replica: &Replica<T>| {
             without_panic(|| Ok(format!("{:?}", replica.state.value()))).unwrap_or_else(|_| "panics".to_owned())
         };
@@ -298,7 +298,7 @@ fn told<C: std::fmt::Debug>(step: &Step<C>, name: impl Fn(usize) -> char) -> Str
     }
 }
 
-/// Runs a schedule; gives the failure if there is one, without the steps after it.
+/// Runs a schedule and returns the failure, if any, truncated after the failing step.
 pub(crate) fn run<T: Subject>(mode: Mode, mut steps: Vec<Step<T::Command>>) -> Option<Failure<T>> {
     let mut world: World<T> = World::new(mode, REPLICAS);
     let mut trace = Vec::new();

@@ -1,18 +1,20 @@
-//! What happens, step by step.
+//! Schedules: the steps of a test run, and their random generation.
 
 use quickcheck::{Arbitrary, Gen};
 
-/// How the news travels.
+/// The delivery model for updates between replicas.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Mode {
-    /// Merges of whole states, old ones too.
+    /// Merges of whole states, including stale ones.
     States,
-    /// Deltas after everything their edit had seen, and merges.
+    /// Deltas in causal order, and merges.
     Causal,
-    /// Deltas in any order, repeated, lost and fetched again, and merges. Not compared with the specification: a delta
-    /// that overtakes others shows part of what they did. All replicas must end in the same state.
+    /// Deltas in any order, duplicated, lost and fetched again, and merges.
+    ///
+    /// Replicas must converge, but are not compared with the specification: a delta that overtakes others reveals part
+    /// of their effect.
     Unordered,
-    /// As `Causal`, and replicas that go back to an old state and begin another life.
+    /// Like `Causal`, with crashes that roll a replica back and start a new incarnation.
     Crashes,
 }
 
@@ -24,36 +26,36 @@ impl Mode {
 /// One step of a run.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Step<C> {
-    /// A replica does something.
+    /// A replica executes a command.
     Do {
-        /// Which.
+        /// The replica's index.
         at: usize,
-        /// What its wall clock shows.
+        /// The replica's wall time.
         wall_ms: u64,
-        /// What.
+        /// The command.
         command: C,
     },
-    /// A replica takes in a delta.
+    /// A replica applies a delta.
     Deliver {
-        /// Which replica.
+        /// The receiving replica's index.
         to: usize,
-        /// The delta of which event, counted round.
+        /// The index of the delta's event, modulo the number of events.
         event: usize,
     },
-    /// A replica takes in another's state.
+    /// A replica merges another replica's state.
     Merge {
-        /// Which replica.
+        /// The receiving replica's index.
         to: usize,
-        /// Whose state.
+        /// The sending replica's index.
         from: usize,
-        /// How many changes ago it was taken, counted round.
+        /// The state's age in changes, modulo the length of the sender's history.
         ago: usize,
     },
-    /// A replica goes back to an earlier state of its own and begins another life.
+    /// A replica rolls back to an earlier state and starts a new incarnation.
     Crash {
-        /// Which.
+        /// The replica's index.
         at: usize,
-        /// How many changes it loses, counted round.
+        /// The number of changes lost, modulo the length of the replica's history.
         ago: usize,
     },
 }
@@ -68,15 +70,15 @@ impl<C> Step<C> {
     }
 }
 
-/// How many replicas there are.
+/// The number of replicas.
 pub(crate) const REPLICAS: usize = 3;
-/// From so many steps on a run is a long one.
+/// Schedules with at least this many steps draw from more commands.
 const LONG: usize = 18;
 
 pub(crate) fn arbitrary<C: Arbitrary>(g: &mut Gen, mode: Mode, size: usize) -> Vec<Step<C>> {
     let below = |g: &mut Gen, bound: usize| usize::arbitrary(g) % bound;
-    // Commands come from a few, so that they meet: the chance that two of 256 elements are the same is no test.
-    // In the longest runs there are more of them, for what has room for so many only.
+    // Draw from a few commands so that they conflict; two of 256 elements rarely do. Long schedules use more, to
+    // exceed the capacity of bounded structures.
     let kinds = if size >= LONG { 12 } else { 3 };
     let commands: Vec<C> = (0..kinds).map(|_| C::arbitrary(g)).collect();
     let step = |g: &mut Gen| match (below(g, 12), mode) {

@@ -1,4 +1,4 @@
-//! Types whose states and deltas travel as bytes.
+//! Checks a type with its states and deltas encoded as bytes.
 
 use std::collections::BTreeSet;
 
@@ -7,8 +7,7 @@ use causal::Hlc;
 use super::{Site, Specified, Subject, Typed, Visible};
 use crate::{Delta, State, StoreBytes};
 
-/// [`Typed`], with everything that is sent going through bytes; equal states must have equal bytes, and other states
-/// others.
+/// A [`Typed`] replica that encodes and decodes everything it sends. States must be equal exactly if their bytes are.
 #[derive(Clone, Debug)]
 pub struct Sent<S: Specified> {
     typed: Typed<S>,
@@ -29,18 +28,18 @@ impl<S: Specified + StoreBytes> Subject for Sent<S> {
     }
 
     fn apply(&mut self, delta: &Vec<u8>) {
-        self.typed.apply(&Delta::from_bytes(delta).expect("what was written can be read"));
+        self.typed.apply(&Delta::from_bytes(delta).expect("encoded bytes must decode"));
     }
 
     fn group(first: &Vec<u8>, second: &Vec<u8>) -> Option<Vec<u8>> {
-        let read = |bytes| Delta::from_bytes(bytes).expect("what was written can be read");
+        let read = |bytes| Delta::from_bytes(bytes).expect("encoded bytes must decode");
         let both: Delta<S> = Typed::group(&read(first), &read(second))?;
         Some(both.to_bytes())
     }
 
     fn merge(&mut self, other: &Self) {
         let bytes = other.typed.state().to_bytes();
-        let state: State<S> = State::from_bytes(&bytes).expect("what was written can be read");
+        let state: State<S> = State::from_bytes(&bytes).expect("encoded bytes must decode");
         self.typed.merge(&Typed::of(state));
     }
 
@@ -50,7 +49,7 @@ impl<S: Specified + StoreBytes> Subject for Sent<S> {
 
     fn same(&self, other: &Self) -> bool {
         let (same, bytes) = (self.typed.same(&other.typed), self.typed.state().to_bytes());
-        assert_eq!(same, bytes == other.typed.state().to_bytes(), "equal states have equal bytes, others have others");
+        assert_eq!(same, bytes == other.typed.state().to_bytes(), "states must be equal exactly if their bytes are");
         same
     }
 
@@ -70,8 +69,8 @@ impl<S: Specified + StoreBytes> Subject for Sent<S> {
         let bytes = self.typed.state().to_bytes();
         match State::<S>::from_bytes(&bytes) {
             Ok(again) if again == *self.typed.state() => Ok(()),
-            Ok(_) => Err("what is read is what was written".to_owned()),
-            Err(why) => Err(format!("what was written can be read: {why}")),
+            Ok(_) => Err("the decoded state differs from the original".to_owned()),
+            Err(why) => Err(format!("the encoded state does not decode: {why}")),
         }
     }
 }

@@ -1,9 +1,9 @@
-//! The rule of sequences, as a function of the events that are visible: the tree of Fugue, drawn in full.
+//! The specification of sequences: builds the full Fugue tree from the visible events.
 //!
-//! Each element is a child of another one, on its left or on its right: on the right of what stood before it when it
-//! was inserted, or, if something already was there, on the left of what stood behind it. Children on the left come
-//! before their parent, by name; those on the right after it, those whose right neighbour was further right first, then
-//! by name. (Weidner, Kleppmann 2023, section 5: FugueMax.) The type finds the same order without a tree.
+//! Each element is the right child of its predecessor at insertion or, if that already has a right child, the left
+//! child of its successor. Left children precede their parent, ordered by name. Right children follow it: first those
+//! whose right neighbour was further right, then by name (Weidner, Kleppmann 2023, section 5: FugueMax). [`Seq`]
+//! computes the same order without a tree.
 
 use std::collections::BTreeSet;
 
@@ -15,9 +15,9 @@ use crate::{Edit, Error, Seq};
 /// One step of an edit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Change {
-    /// So many elements are inserted at an index (modulo how many can be).
+    /// `Insert(index, count)` inserts `count` elements at `index`, modulo the number of positions.
     Insert(u8, u8),
-    /// So many elements are removed from an index on, or as many as there are.
+    /// `Remove(index, count)` removes up to `count` elements, starting at `index`.
     Remove(u8, u8),
 }
 
@@ -53,7 +53,7 @@ impl Arbitrary for Editing {
     }
 }
 
-/// Which step of an event inserted an element, and as the how-many-eth: what it shows.
+/// An element's value, which encodes the step that inserted it and its position within that step.
 type Shown = u8;
 
 fn range(at: u8, count: u8, len: usize) -> std::ops::Range<usize> {
@@ -85,7 +85,7 @@ impl Specified for Seq<Site, Shown> {
     fn spec(visible: &Visible<'_, Editing>) -> Option<Vec<Shown>> {
         let ids: BTreeSet<usize> = visible.iter().map(|event| event.id).collect();
         if visible.iter().any(|event| !event.past.is_subset(&ids)) {
-            return None; // indexes say nothing where what they counted is not to be seen
+            return None; // an event's indexes are meaningless unless its past is visible
         }
         let mut tree = Tree::default();
         visible.iter().for_each(|event| tree.run(event));
@@ -95,12 +95,12 @@ impl Specified for Seq<Site, Shown> {
     }
 }
 
-/// What stands at an end, or an element.
+/// An element's index, or `None` for an end of the sequence.
 type Neighbour = Option<usize>;
 
 struct Node {
     event: usize,
-    /// Who comes first among equals.
+    /// The tie-breaker among children of one parent.
     name: (Site, usize, usize),
     shown: Shown,
     parent: Neighbour,
@@ -111,9 +111,9 @@ struct Node {
 #[derive(Default)]
 struct Tree {
     nodes: Vec<Node>,
-    /// All of them, in order.
+    /// All nodes in sequence order.
     order: Vec<usize>,
-    /// Which event removed which.
+    /// Pairs of a removing event and the removed node.
     removals: Vec<(usize, usize)>,
 }
 

@@ -1,4 +1,4 @@
-//! From a schedule that fails to the smallest one that does: fewer steps, then fewer replicas, then smaller values.
+//! Shrinks a failing schedule: fewer steps first, then fewer replicas, then smaller values.
 
 use quickcheck::Arbitrary;
 
@@ -16,7 +16,7 @@ pub(crate) fn shrink<T: Subject>(mut failure: Failure<T>) -> Failure<T> {
     }
 }
 
-/// Every schedule that is one cut away, the deepest cuts first.
+/// Returns every schedule that is one reduction away, largest reductions first.
 fn smaller<C: Arbitrary>(steps: &[Step<C>]) -> impl Iterator<Item = Vec<Step<C>>> + '_ {
     let halves =
         std::iter::successors(Some(steps.len() / 2), |length| Some(length / 2)).take_while(|length| *length > 0);

@@ -1,4 +1,4 @@
-//! Types made of dot stores, as the harness sees them.
+//! The harness adapter for types built from dot stores.
 
 use std::collections::BTreeSet;
 use std::fmt::Debug;
@@ -9,23 +9,23 @@ use quickcheck::Arbitrary;
 use super::{Site, Subject, Visible};
 use crate::{Delta, DotStore, Edit, Error, Replica, State};
 
-/// What the harness needs of a type made of dot stores.
+/// The commands and specification of a dot store under test.
 pub trait Specified: DotStore<Actor = Site> {
-    /// What can be done to it. Small domains find more: two or three elements, not 256.
+    /// An operation on the type. Small domains find more bugs: use two or three elements, not 256.
     type Command: Arbitrary + Debug;
-    /// What it reads.
+    /// The result of a read.
     type Value: PartialEq + Debug;
 
-    /// Does it.
+    /// Executes a command.
     ///
     /// # Errors
-    /// What the type's operations give: the command is then as if it had not been tried.
+    /// The operation's error. The harness then ignores the command.
     fn run(edit: &mut Edit<'_, Self>, command: &Self::Command) -> Result<(), Error<Site>>;
 
-    /// What it reads.
+    /// Returns the current value.
     fn read(&self) -> Self::Value;
 
-    /// What it should read, given the events that are visible. Nothing: there is no specification.
+    /// Returns the expected value for the visible events, or `None` if there is no specification.
     #[must_use]
     fn spec(visible: &Visible<'_, Self::Command>) -> Option<Self::Value> {
         let _ = visible;
@@ -47,7 +47,7 @@ impl<S: DotStore<Actor = Site>> Typed<S> {
         &self.state
     }
 
-    /// Somebody's state, to be merged.
+    /// Wraps another replica's state for merging.
     pub(crate) fn of(state: State<S>) -> Self {
         Self { state, site: Site::default(), minted: 0 }
     }
@@ -80,8 +80,8 @@ impl<S: Specified> Subject for Typed<S> {
 
     fn run(&mut self, wall_ms: u64, command: &S::Command) -> Option<(Delta<S>, Hlc)> {
         let lease = Kept(Leased { actor: self.site, through: self.minted });
-        let minter = Minter::open(lease).expect("it loads").with_block(1);
-        let mut replica = Replica::recover(self.state.clone(), minter).expect("nobody knows more of it than it does");
+        let minter = Minter::open(lease).expect("load cannot fail").with_block(1);
+        let mut replica = Replica::recover(self.state.clone(), minter).expect("the lease covers all own dots");
         let mut at = Hlc(0);
         let delta = replica.edit_at(wall_ms, |edit| {
             at = edit.now();
@@ -94,17 +94,17 @@ impl<S: Specified> Subject for Typed<S> {
     }
 
     fn apply(&mut self, delta: &Delta<S>) {
-        self.state.apply(delta).expect("no dot has two payloads");
+        self.state.apply(delta).expect("a dot must not have two payloads");
     }
 
     fn group(first: &Delta<S>, second: &Delta<S>) -> Option<Delta<S>> {
         let mut both = first.clone();
-        both.group(second).expect("no dot has two payloads");
+        both.group(second).expect("a dot must not have two payloads");
         Some(both)
     }
 
     fn merge(&mut self, other: &Self) {
-        self.state.merge(&other.state).expect("no dot has two payloads");
+        self.state.merge(&other.state).expect("a dot must not have two payloads");
     }
 
     fn value(&self) -> S::Value {
@@ -129,31 +129,31 @@ impl<S: Specified> Subject for Typed<S> {
 
     fn check(&self) -> Result<(), String> {
         let holds = |law: &str, holds: bool| if holds { Ok(()) } else { Err(law.to_owned()) };
-        holds("what lives has been seen", self.state.context().covers(&self.state.dots()))?;
+        holds("a live dot is missing from the context", self.state.context().covers(&self.state.dots()))?;
         let parts = self.state.parts();
         let join = |left_out: Option<usize>| {
             let mut state = State::<S>::new();
             for (_, part) in parts.iter().enumerate().filter(|(at, _)| Some(*at) != left_out) {
-                state.apply(part).expect("no dot has two payloads");
+                state.apply(part).expect("a dot must not have two payloads");
             }
             state
         };
-        holds("a state is the join of its parts", join(None) == self.state)?;
+        holds("a state differs from the join of its parts", join(None) == self.state)?;
         for (at, part) in parts.iter().enumerate() {
             let without = join(Some(at));
-            holds("no part can be left out", without != self.state)?;
+            holds("a part of the state is redundant", without != self.state)?;
             let mut behind = without.clone();
             let diff = self.state.diff(&behind.digest());
-            behind.apply(&diff).expect("no dot has two payloads");
-            holds("a diff is enough", behind == self.state)?;
-            holds("a diff says nothing that is known", *diff.context() == *part.context())?;
+            behind.apply(&diff).expect("a dot must not have two payloads");
+            holds("a diff is incomplete", behind == self.state)?;
+            holds("a diff is not minimal", *diff.context() == *part.context())?;
         }
         let nothing = self.state.diff(&self.state.digest());
-        holds("there is no diff between a state and itself", nothing.is_empty())
+        holds("a state's diff against itself is not empty", nothing.is_empty())
     }
 
     fn check_complete(&self) -> Result<(), String> {
         let (runs, actors) = (self.state.context().runs().count(), self.state.context().iter().count());
-        if runs == actors { Ok(()) } else { Err(format!("{actors} actors have {runs} runs of counters")) }
+        if runs == actors { Ok(()) } else { Err(format!("gaps remain: {actors} actors, {runs} intervals")) }
     }
 }

@@ -1,4 +1,4 @@
-//! The rules of this crate's types, as functions of the events that are visible.
+//! Specifications of this crate's types, as functions of the visible events.
 
 use std::collections::BTreeSet;
 
@@ -10,7 +10,7 @@ use crate::{
     MinRegister, MvRegister, Num, RwSet,
 };
 
-/// Something of a few kinds, each with a small number.
+/// Defines a command enum whose variants each carry a small number.
 macro_rules! commands {
     ($(#[$doc:meta])* $name:ident { $($(#[$what:meta])* $kind:ident),+ }) => {
         $(#[$doc])*
@@ -20,7 +20,7 @@ macro_rules! commands {
         }
 
         impl $name {
-            /// Its number.
+            /// Returns the command's argument.
             #[must_use]
             pub fn number(self) -> u8 {
                 match self {
@@ -46,43 +46,43 @@ macro_rules! commands {
 }
 
 commands!(
-    /// What can be done to a register.
+    /// A command on a register.
     Writing {
-        /// A write.
+        /// Writes a value.
         Write,
-        /// Everything is removed.
+        /// Removes all values.
         Clear
     }
 );
 
 commands!(
-    /// What can be done to a flag.
+    /// A command on a flag.
     Switching {
-        /// On.
+        /// Enables the flag.
         Enable,
-        /// Off.
+        /// Disables the flag.
         Disable
     }
 );
 
 commands!(
-    /// What can be done to a set.
+    /// A command on a set.
     Keeping {
-        /// An element is added.
+        /// Adds an element.
         Add,
-        /// An element is removed.
+        /// Removes an element.
         Remove
     }
 );
 
 commands!(
-    /// What can be done to a number.
+    /// A command on a number.
     Counting {
-        /// It is added to.
+        /// Adds to the number.
         Add,
-        /// It is set; a counter is reset.
+        /// Sets the number, or resets a counter.
         Set,
-        /// It is removed.
+        /// Removes the number.
         Clear
     }
 );
@@ -268,7 +268,7 @@ fn increments(command: &Counting) -> bool {
     matches!(command, Counting::Add(_))
 }
 
-/// Increments are of both signs, and their sums tell which were counted.
+/// Maps an argument to an increment. Increments have both signs, and their sum shows which were counted.
 pub(super) fn amount(number: u8) -> i64 {
     [1, 10, -100][usize::from(number % 3)]
 }
@@ -351,20 +351,20 @@ impl Specified for Log<Site, u8> {
 }
 
 commands!(
-    /// What can be done to a value with a deadline.
+    /// A command on a value with an expiry time.
     Ending {
-        /// The value is written.
+        /// Writes the value.
         Write,
-        /// A deadline is set.
+        /// Sets an expiry time.
         Expire,
-        /// Deadlines are taken away.
+        /// Removes the expiry time.
         Persist,
-        /// It is removed if its time has come.
+        /// Removes the value if it has expired.
         Sweep
     }
 );
 
-/// The deadlines of the commands, and the time at which a sweep runs and the value is read.
+/// Returns the expiry time that a command sets, if any.
 fn deadline(command: Ending) -> Option<Deadline> {
     match command {
         Ending::Expire(number) => Some(Deadline::At(10 * (u64::from(number) + 1))),

@@ -1,39 +1,40 @@
-//! Labels, which say how an entry merges.
+//! Labels, which select the merge rule of an entry.
 //!
-//! A label is stored among the entry's counter marks, as one that has seen no event (`upto` is 0). A release without labels
-//! stores and forwards it and otherwise ignores it. Such a release may also copy marks to the entry that replaces this one,
-//! so a label holds the counter of its own entry's dot, and means nothing anywhere else.
+//! A label is stored among the entry's counter marks, as a mark with `upto` 0. A release without labels stores and
+//! forwards it but otherwise ignores it. Such a release may also copy marks to the entry that replaces this one, so a
+//! label includes the counter of its entry's dot and is ignored on any other entry.
 //!
 //! ```text
-//! run = the dot that it names, else the entry's own     total = argument, and behind the point: counter * 16 + tag
+//! run   = the dot that the label names, or else the entry's own
+//! total = integer part: the label's argument; fraction: counter * 16 + tag
 //! ```
 
 use causal::{Actor, Dot};
 
 use crate::{Content, Decimal, Entry, Hlc, Mark, Seen};
 
-/// How an entry merges with concurrent ones.
+/// A tag that selects how an entry merges with concurrent entries.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Label<A> {
-    /// A value whose writer did not hold the key. No increment adds to it.
+    /// A value written by a node that did not hold the key. Increments do not add to it.
     Blind,
-    /// A number of which the greatest concurrent one counts.
+    /// A number for which the greatest concurrent value wins.
     Greatest,
-    /// A number of which the least concurrent one counts.
+    /// A number for which the least concurrent value wins.
     Least,
-    /// An increment that is no [`Decimal`], as text.
+    /// An increment that does not fit a [`Decimal`], stored as text.
     Addend,
     /// The TTL of the string value with this dot.
     ValueTtl(Dot<A>),
-    /// The TTL of everything in a key but the values of a string.
+    /// The TTL of everything in a key except string values.
     KeyTtl,
-    /// The TTL that the key had when something was written to it. It counts only while no [`Label::KeyTtl`] is live.
+    /// The key's TTL at the time of a write to it. It applies only while no [`Label::KeyTtl`] is live.
     KeptTtl,
-    /// The key has expired, and so has what was written to it before this time.
+    /// The key has expired, along with everything written to it before this time.
     Expired(Hlc),
-    /// A value that was computed, in one or more steps, from the value with this dot while that had a TTL. A longer TTL
-    /// that the other is given concurrently holds for this one too.
+    /// A value derived, in one or more steps, from the value with this dot while that value had a TTL. A longer TTL set
+    /// concurrently on the original applies to this value too.
     Origin(Dot<A>),
 }
 
@@ -45,7 +46,7 @@ fn tie(counter: u64) -> u64 {
 }
 
 impl<A: Actor> Label<A> {
-    /// The label as a mark of the entry with this dot.
+    /// Encodes the label as a mark on the entry with dot `own`.
     #[must_use]
     pub fn to_mark(&self, own: &Dot<A>) -> Seen<A> {
         let (tag, run, argument) = match self {
@@ -63,7 +64,7 @@ impl<A: Actor> Label<A> {
         Seen { run: run.clone(), mark: Mark { upto: 0, total } }
     }
 
-    /// The labels of an entry.
+    /// Iterates over an entry's labels.
     pub fn all<'e>(dot: &'e Dot<A>, entry: &'e Entry<A>) -> impl Iterator<Item = Self> + 'e {
         entry.content.seen().iter().filter_map(move |Seen { run, mark }| {
             let code = u64::try_from(mark.total.part())
@@ -85,19 +86,19 @@ impl<A: Actor> Label<A> {
         })
     }
 
-    /// The dot in the entry's [`Label::Origin`].
+    /// Returns the dot in the entry's [`Label::Origin`], if it has one.
     #[must_use]
     pub fn origin(dot: &Dot<A>, entry: &Entry<A>) -> Option<Dot<A>> {
         Self::all(dot, entry).find_map(|label| if let Label::Origin(origin) = label { Some(origin) } else { None })
     }
 
-    /// Does the entry have this label?
+    /// Returns whether the entry has this label.
     #[must_use]
     pub fn is_on(&self, dot: &Dot<A>, entry: &Entry<A>) -> bool {
         Self::all(dot, entry).any(|label| label == *self)
     }
 
-    /// Puts the label on the content of the entry with this dot. Members and tallies take none.
+    /// Adds the label to the content of the entry with dot `own`. Does nothing for members and tallies.
     pub fn attach(&self, own: &Dot<A>, content: &mut Content<A>) {
         if let Content::Value { seen, .. } | Content::Reset { seen } = content {
             seen.push(self.to_mark(own));

@@ -8,13 +8,13 @@ use crate::cell::rules::Label;
 use crate::cell::rules::reading::{Cell, tallies};
 use crate::{Content, Decimal, Entry};
 
-/// The number that a text stands for, if it is a finite one.
+/// Parses `text` as a finite number.
 #[must_use]
 pub fn parse(text: &[u8]) -> Option<f64> {
     std::str::from_utf8(text).ok()?.parse().ok().filter(|number: &f64| number.is_finite())
 }
 
-/// The value of an entry, unless it is an increment.
+/// Returns the entry's value, or `None` if it is an increment or holds no value.
 #[must_use]
 pub fn value<'e, A: Actor>(dot: &Dot<A>, entry: &'e Entry<A>) -> Option<&'e [u8]> {
     match &entry.content {
@@ -23,19 +23,19 @@ pub fn value<'e, A: Actor>(dot: &Dot<A>, entry: &'e Entry<A>) -> Option<&'e [u8]
     }
 }
 
-/// Is the entry an increment?
+/// Returns whether the entry is an increment.
 #[must_use]
 pub fn is_increment<A: Actor>(dot: &Dot<A>, entry: &Entry<A>) -> bool {
     matches!(entry.content, Content::Tally(_)) || Label::Addend.is_on(dot, entry)
 }
 
-/// Is the entry a value that increments add to?
+/// Returns whether the entry is a *base*: a numeric value that increments add to.
 #[must_use]
 pub fn is_base<A: Actor>(dot: &Dot<A>, entry: &Entry<A>) -> bool {
     value(dot, entry).and_then(parse).is_some() && !Label::Blind.is_on(dot, entry)
 }
 
-/// The entries of a cell that have [`Label::Addend`], in the order of their actors.
+/// Iterates over the entries labelled [`Label::Addend`], by ascending actor.
 pub fn addends<A: Actor>(cell: &Cell<A>) -> impl Iterator<Item = (&Dot<A>, &[u8])> {
     cell.iter().filter_map(|(dot, entry)| match &entry.content {
         Content::Value { bytes, .. } if Label::Addend.is_on(dot, entry) => Some((dot, bytes.as_slice())),
@@ -67,12 +67,13 @@ fn exactly<T: std::str::FromStr>(text: &[u8]) -> Option<T> {
     std::str::from_utf8(text).ok()?.parse().ok()
 }
 
-/// An integer in any form of a decimal, such as `13.0`, or in digits beyond a decimal's range.
+/// Parses an integer written as a decimal, such as `13.0`, or as digits beyond a decimal's range.
 fn whole(text: &[u8]) -> Option<i128> {
     exactly::<Decimal>(text).filter(|it| it.is_whole()).map(|it| it.whole().into()).or_else(|| exactly(text))
 }
 
-/// The sum of numbers: exact if all are decimals or all are integers, and otherwise that of doubles in the given order.
+/// Adds numbers given as text: exactly if all are decimals or all are integers, otherwise as doubles in the given
+/// order.
 ///
 /// ```
 /// use crdt::rules::number::sum;

@@ -1,7 +1,6 @@
-//! How the live dots of a stored cell become what a client sees.
+//! Computes the values that a client sees from the live dots of a stored cell.
 //!
-//! Everything here is a function of the live dots alone, so every replica with the same dots gives the same
-//! answer.
+//! Every function here depends only on the live dots, so replicas with the same dots give the same answer.
 
 use std::borrow::Cow;
 use std::cmp::Reverse;
@@ -20,13 +19,13 @@ pub type Cell<A> = DotFun<A, Entry<A>>;
 pub struct Sibling<'a, A> {
     /// The value.
     pub value: Cow<'a, [u8]>,
-    /// The write it came from (of several equal ones, the winner's).
+    /// The dot of the write. If several writes have this value, the dot of the winning one.
     pub dot: &'a Dot<A>,
-    /// When it was written.
+    /// The time of the write.
     pub at: Hlc,
 }
 
-/// Does the cell show anything? (A member is in its set, a field in its hash, a string exists.)
+/// Returns whether the cell's member, field or string exists, that is, whether it has an entry other than a reset.
 #[must_use]
 pub fn is_present<A>(cell: &Cell<A>) -> bool
 where
@@ -35,7 +34,7 @@ where
     cell.iter().any(|(_, entry)| !matches!(entry.content, Content::Reset { .. }))
 }
 
-/// The view of a cell as a counter.
+/// Returns a view of the cell as a counter.
 #[must_use]
 pub fn tallies<A: Actor>(cell: &Cell<A>) -> Tallies<A> {
     let live = cell.iter().filter_map(|(dot, entry)| match &entry.content {
@@ -45,11 +44,11 @@ pub fn tallies<A: Actor>(cell: &Cell<A>) -> Tallies<A> {
     Tallies::new(live, cell.iter().flat_map(|(_, entry)| entry.content.seen()))
 }
 
-/// The concurrent values, the deterministic winner first. Equal values are shown once. O(n log n).
+/// Returns the distinct concurrent values, with the deterministic winner first. O(n log n).
 ///
-/// The later value wins: by clock, then by dot. One labelled [`Label::Greatest`] or [`Label::Least`] comes last if another
-/// with its label beats it. Increments add to every [base](number::is_base), and without one they are a value of their own.
-/// A [blind](Label::Blind) value stands before what was last written or incremented earlier than it.
+/// The later value wins, by clock and then by dot. A value labelled [`Label::Greatest`] or [`Label::Least`] comes last
+/// if another with the same label beats it. Increments add to every [base](number::is_base); without a base they form a
+/// value of their own. A [blind](Label::Blind) value precedes the values last written or incremented before it.
 #[must_use]
 pub fn siblings<A: Actor>(cell: &Cell<A>) -> Vec<Sibling<'_, A>> {
     let sibling = |(dot, entry)| Some(Sibling { value: Cow::Borrowed(number::value(dot, entry)?), dot, at: entry.at });
@@ -79,7 +78,7 @@ pub fn siblings<A: Actor>(cell: &Cell<A>) -> Vec<Sibling<'_, A>> {
     all
 }
 
-/// Adds the cell's increments to its values. Gives each with the time of its last change.
+/// Adds the cell's increments to its values, and returns each value with the time of its last change.
 fn counted<'c, A: Actor>(cell: &'c Cell<A>, values: Vec<Sibling<'c, A>>) -> Vec<(Hlc, Sibling<'c, A>)> {
     let mut values: Vec<_> = values.into_iter().map(|value| (value.at, value)).collect();
     let increments = cell.iter().filter(|(dot, entry)| number::is_increment(dot, entry));
@@ -98,7 +97,7 @@ fn parse_float(text: &[u8]) -> Option<f64> {
     std::str::from_utf8(text).ok()?.parse().ok()
 }
 
-/// Keeps the first of each value. O(n log n): whoever may write can make as many siblings as he likes.
+/// Keeps the first sibling with each value. O(n log n), because a client can create any number of siblings.
 fn drop_repeated<A>(siblings: &mut Vec<Sibling<'_, A>>) {
     if siblings.len() < 2 {
         return;
@@ -113,7 +112,7 @@ fn drop_repeated<A>(siblings: &mut Vec<Sibling<'_, A>>) {
     siblings.retain(|_| is_first.next().unwrap_or(true));
 }
 
-/// What a plain read shows: the winner among the siblings.
+/// Returns the value of a plain read: the winning sibling.
 #[must_use]
 pub fn winner<A: Actor>(cell: &Cell<A>) -> Option<Cow<'_, [u8]>> {
     if let Some((_, Entry { content: Content::Value { bytes, .. }, .. })) = only(cell) {
@@ -122,8 +121,8 @@ pub fn winner<A: Actor>(cell: &Cell<A>) -> Option<Cow<'_, [u8]>> {
     siblings(cell).into_iter().next().map(|sibling| sibling.value)
 }
 
-/// What a plain read shows, as a number: in any form that Rust reads, an infinity and `NaN` among them. Nothing if it
-/// is none.
+/// Parses the winning value as an `f64`, including infinities and `NaN`. Returns `None` if it is missing or not a
+/// number.
 ///
 /// ```
 /// # use crdt::{Content, Entry, Hlc, causal::Dot, reading};
@@ -147,13 +146,13 @@ fn only<A: Actor>(cell: &Cell<A>) -> Option<(&Dot<A>, &Entry<A>)> {
     live.next().filter(|_| live.len() == 0)
 }
 
-/// The greatest clock reading in the cell.
+/// Returns the greatest clock reading in the cell.
 #[must_use]
 pub fn latest<A: Actor>(cell: &Cell<A>) -> Hlc {
     cell.iter().map(|(_, entry)| entry.at).max().unwrap_or_default()
 }
 
-/// A decimal `i64` in the one form integers are written in: no sign but a minus, no leading zeros, no blanks.
+/// Parses a canonical decimal `i64`: no plus sign, leading zeros or spaces.
 #[must_use]
 pub fn parse_integer(bytes: &[u8]) -> Option<i64> {
     let text = std::str::from_utf8(bytes).ok()?;

@@ -1,8 +1,8 @@
-//! Expiry: which entries of a key have expired, by the live entries of its TTL cell.
+//! Decides which entries of a key have expired, from the live entries of its TTL cell.
 //!
-//! Each value of a string has a TTL of its own. All else in a key shares one, which ends what was written before the expiry
-//! time. Of concurrent TTLs the longest holds, and [`NEVER`] beats all. An entry without a label, which an earlier release
-//! wrote, is the TTL of the key and of every value that has none.
+//! Each value of a string has its own TTL. Everything else in a key shares one TTL, which expires the entries written
+//! before the expiry time. The longest of concurrent TTLs wins, and [`NEVER`] beats all. An unlabelled entry, written
+//! by a release without labels, is the TTL of the key and of every value that has none.
 
 use causal::{Actor, Dot};
 
@@ -13,10 +13,10 @@ use crate::{Content, Entry, Hlc};
 /// The text of a TTL cell after `PERSIST`.
 pub const NEVER: &[u8] = b"never";
 
-/// The time that stands for [`NEVER`]: the longest.
+/// The expiry time that represents [`NEVER`].
 const NEVER_MS: u64 = u64::MAX;
 
-/// An expiry time in milliseconds since 1970, and the time of the last entry that says so. The greater one holds.
+/// An expiry time in milliseconds since 1970, and when it was last written. The greater limit wins.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Limit {
     ms: u64,
@@ -24,7 +24,8 @@ struct Limit {
 }
 
 impl Limit {
-    /// It ends what was written before this. That includes all its writer had seen, however far ahead the clock ran.
+    /// Entries written before this time expire. That includes all that the TTL's writer had seen, even with a fast
+    /// clock.
     fn cutoff(self) -> Hlc {
         Hlc(self.ms.saturating_mul(1 << 16).max(self.written.0.saturating_add(1)))
     }
@@ -37,7 +38,7 @@ impl Limit {
 /// The TTLs of one key.
 #[derive(Clone, Debug)]
 pub struct Ttls<A> {
-    /// By dot, with one time for each.
+    /// The expiry time of each string value, sorted by dot.
     values: Vec<(Dot<A>, u64)>,
     key: Option<Limit>,
     unlabelled: Option<Limit>,
@@ -77,13 +78,13 @@ impl<A: Actor> Ttls<A> {
         ttls
     }
 
-    /// When all of the key but the values of a string expires.
+    /// Returns the expiry time of everything in the key except string values.
     #[must_use]
     pub fn key_ms(&self) -> Option<u64> {
         self.key?.finite_ms()
     }
 
-    /// When a value of a string expires.
+    /// Returns the expiry time of a string value.
     #[must_use]
     pub fn value_ms(&self, dot: &Dot<A>, entry: &Entry<A>) -> Option<u64> {
         let of =
@@ -94,7 +95,7 @@ impl<A: Actor> Ttls<A> {
         }
     }
 
-    /// When the sibling of a string expires that has this dot, be it a value or a counter's total.
+    /// Returns the expiry time of the string sibling with this dot, which may be a value or a counter's total.
     #[must_use]
     pub fn sibling_ms(&self, string: &Cell<A>, dot: &Dot<A>) -> Option<u64> {
         match string.get(dot).filter(|entry| !number::is_increment(dot, entry)) {
@@ -103,14 +104,16 @@ impl<A: Actor> Ttls<A> {
         }
     }
 
-    /// The expiry time that a key shows: that of its string's winner, else its own. `string` has nothing expired in it.
+    /// Returns the expiry time reported to clients: that of the winning string value, or else the key's.
+    ///
+    /// `string` must contain no expired entries.
     #[must_use]
     pub fn shown_ms(&self, string: &Cell<A>, now_ms: u64) -> Option<u64> {
         let winner = reading::siblings(string).first().map(|winner| winner.dot);
         winner.map_or(self.key_ms(), |dot| self.sibling_ms(string, dot)).filter(|ms| *ms > now_ms)
     }
 
-    /// The time before which every entry has expired, except the values of a string.
+    /// Returns the time before which every entry has expired, except string values.
     #[must_use]
     pub fn cutoff(&self, now_ms: u64) -> Hlc {
         let passed = self.key.filter(|limit| limit.ms <= now_ms).map(Limit::cutoff);
@@ -122,25 +125,25 @@ impl<A: Actor> Ttls<A> {
         self.values.iter().map(|(_, ms)| *ms).chain(shared).filter(|ms| *ms != NEVER_MS)
     }
 
-    /// How many expiry times have passed. While this stays the same, nothing more expires.
+    /// Returns the number of expiry times that have passed. Nothing more expires until this number changes.
     #[must_use]
     pub fn passed(&self, now_ms: u64) -> usize {
         self.times_ms().filter(|ms| *ms <= now_ms).count() + usize::from(self.expired.is_some())
     }
 
-    /// When the last [`Label::Expired`] was written.
+    /// Returns the time at which the last [`Label::Expired`] was written.
     #[must_use]
     pub fn remembered_since_ms(&self) -> Option<u64> {
         self.expired.map(|(_, written)| written.millis())
     }
 
-    /// When there is first something to remove: what has expired, or the memory of it.
+    /// Returns the earliest time at which there is something to remove: expired entries or a [`Label::Expired`] marker.
     #[must_use]
     pub fn due_ms(&self) -> Option<u64> {
         self.times_ms().chain(self.remembered_since_ms()).min()
     }
 
-    /// The dots of the entries that have expired in a cell of the key. `is_string`: it is the cell of a string.
+    /// Returns the dots of the expired entries in one of the key's cells. `is_string` is true for a string's cell.
     #[must_use]
     pub fn expired_in(&self, cell: &Cell<A>, is_string: bool, now_ms: u64) -> Vec<Dot<A>> {
         let is_over = |dot: &Dot<A>, entry: &Entry<A>| self.value_ms(dot, entry).is_some_and(|ms| ms <= now_ms);
@@ -155,7 +158,7 @@ impl<A: Actor> Ttls<A> {
         cell.iter().filter(has_expired).map(|(dot, _)| dot.clone()).collect()
     }
 
-    /// Takes what has expired out of a cell, for a read. What an expired value had cancelled of a counter stays cancelled.
+    /// Removes the expired entries from a cell for a read. Increments that an expired value had reset stay reset.
     pub fn hide(&self, cell: &mut Cell<A>, is_string: bool, now_ms: u64) {
         let expired = self.expired_in(cell, is_string, now_ms);
         let reset = |dot: &Dot<A>| {
