@@ -1,18 +1,18 @@
-//! A leaderboard that keeps counting on both sides of a partition: an application of its own on the replicas, and its
-//! test in a simulated cluster with crashes, cuts and lost messages.
+//! A leaderboard that keeps counting on both sides of a netsplit. It shows a custom [`Application`], and its test in a
+//! simulated cluster with crashes, netsplits and lost messages.
 //!
 //!     cargo run -p replica --example leaderboard --features world
 
 use std::collections::BTreeMap;
 
 use crdt::reading;
-use replica::world::{Clients, Dice, Plan, run};
+use replica::sim::{Clients, Dice, Plan, run};
 use replica::{
     Answer, Application, Ask, CellId, Contents, Failure, Next, Operation, PartitionId, Quorum, Read, Request,
     RequestId, Service, Step, Write,
 };
 
-/// A board is a key, a player a field of it, points are increments: what two sides have scored adds up.
+/// A board is a key, a player is a field, and points are increments, so concurrent scores add up.
 struct Leaderboard;
 
 enum Command {
@@ -60,9 +60,9 @@ fn ranking(cells: &[(CellId, replica::CellState)], count: usize) -> Ranking {
 struct Players {
     service: Service<Leaderboard>,
     commands: u64,
-    /// The service's number of each request, by the world's.
+    /// Maps the simulator's request ids to the service's.
     under_way: BTreeMap<RequestId, RequestId>,
-    /// Points that were asked for, and those of them that were acknowledged.
+    /// The points submitted, and those of them that were acknowledged.
     asked: i64,
     acknowledged: i64,
     seen: Ranking,

@@ -1,10 +1,9 @@
-//! One's own application on the replicas: its commands become operations over cells, and their answers its replies.
+//! Custom applications on the replication layer: commands become operations on cells, and answers become replies.
 //!
-//! What riak_core gives to those who write a vnode, in another form: an application holds no state and does no merging.
-//! It says which cells of which keys a command reads and writes, and how what was found is to be read; placement,
-//! quorums, stand-ins, handoff, anti-entropy and repair are given. A [`Service`] keeps track of the commands under way;
-//! whoever has a
-//! [`Core`](crate::Core) - a server, or the [world](crate::sim) of a test - carries the requests to it and the answers back.
+//! An [`Application`] takes the place of a riak_core vnode, but holds no state and does no merging. It says which cells
+//! a command reads and writes, and how to interpret the results. This crate provides placement, quorums, stand-ins,
+//! handoff, anti-entropy and repair. A [`Service`] tracks the commands in flight. The owner of the
+//! [`Core`](crate::Core), a server or the simulator, passes requests to it and answers back.
 
 use std::collections::BTreeMap;
 
@@ -13,12 +12,12 @@ use crate::id::PartitionId;
 use crate::operation::{Answer, Operation, Request};
 use crate::quorum::Quorum;
 
-/// Commands over cells.
+/// Translates an application's commands into operations on cells.
 ///
 /// ```
 /// use replica::*;
 ///
-/// /// Who is in which room: joining twice is joining once, and whoever leaves removes what they have seen.
+/// /// Tracks room membership. Entering twice has the same effect as entering once.
 /// struct Presence;
 ///
 /// enum Command {
@@ -63,15 +62,15 @@ use crate::quorum::Quorum;
 /// assert!(matches!(done, Step::Done(1, Ok(_))));
 /// ```
 pub trait Application {
-    /// What clients ask of it.
+    /// The type of a client's command.
     type Command;
-    /// What it tells them.
+    /// The type of the reply.
     type Reply;
 
-    /// What to ask the replicas first, all at once.
+    /// Returns the first operations of a command. They are issued concurrently.
     fn begin(&self, command: &Self::Command) -> Vec<Ask>;
 
-    /// What to do with the answers, in the order of what was asked: reply, or ask again with what they say.
+    /// Handles the answers, given in request order, by replying or by issuing more operations.
     fn proceed(&self, command: &Self::Command, answers: Vec<Answer>) -> Next<Self::Reply>;
 }
 
@@ -88,45 +87,45 @@ impl<A: Application> Application for &A {
     }
 }
 
-/// Something to ask the replicas.
+/// An operation and its target.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Ask {
     /// An operation on one key.
     Key(Vec<u8>, Operation),
-    /// An operation on every partition, once each (coverage): [`Operation::Scan`], [`Operation::Count`].
+    /// An operation on every partition, once each (a coverage query): [`Operation::Scan`], [`Operation::Count`].
     Everywhere(Operation),
-    /// The same on one partition: the next page of it.
+    /// An operation on one partition, for example to get its next page.
     Partition(PartitionId, Operation),
 }
 
 impl Ask {
-    /// An operation on one key.
+    /// Creates an operation on one key.
     pub fn key(key: impl Into<Vec<u8>>, operation: Operation) -> Self {
         Ask::Key(key.into(), operation)
     }
 }
 
-/// How a command goes on.
+/// The next step of a command.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Next<R> {
-    /// It is done.
+    /// The command is complete.
     Reply(R),
-    /// It has more to ask.
+    /// The command needs more operations.
     Ask(Vec<Ask>),
 }
 
-/// What a [`Service`] wants done.
+/// An action that a [`Service`] requires of its caller.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Step<R> {
-    /// Hand these to the core, and their answers back.
+    /// Pass these requests to the core, and their answers to [`Service::answered`].
     Ask(Vec<(RequestId, Request)>),
-    /// This command is done.
+    /// The command with this number is complete.
     Done(u64, R),
-    /// Other answers are awaited, or nobody asked.
+    /// Nothing to do: more answers are pending, or the answer belongs to no command.
     Wait,
 }
 
-/// The commands of an application that are under way. A state machine, like the cores it asks.
+/// A state machine that tracks an application's in-flight commands.
 #[derive(Debug)]
 pub struct Service<A: Application> {
     application: A,
@@ -145,26 +144,26 @@ struct UnderWay<C> {
 }
 
 impl<A: Application> Service<A> {
-    /// An application whose keys fall into partitions like this.
+    /// Creates a service that maps keys to partitions with `partition_of`.
     pub fn new(application: A, partition_of: fn(&[u8]) -> PartitionId) -> Self {
         Self { application, partition_of, under_way: BTreeMap::new(), asked: BTreeMap::new(), next_request: 0 }
     }
 
-    /// A client's command, by a number of the caller's choice. One under way by the same number is forgotten.
+    /// Starts a command under a number that the caller chooses. An in-flight command with that number is cancelled.
     pub fn command(&mut self, number: u64, command: A::Command, quorum: Quorum) -> Step<A::Reply> {
         self.forget(number);
         let asks = self.application.begin(&command);
         self.ask(number, UnderWay { command, quorum, answers: Vec::new(), missing: 0 }, asks)
     }
 
-    /// Nobody waits for this command any more: answers to what it has asked are passed by. O(requests under way).
+    /// Cancels a command, so that answers to its requests are ignored. O(requests in flight).
     pub fn forget(&mut self, number: u64) {
         if self.under_way.remove(&number).is_some() {
             self.asked.retain(|_, (of, _)| *of != number);
         }
     }
 
-    /// An answer of a core.
+    /// Handles an answer from the core.
     pub fn answered(&mut self, id: RequestId, answer: Answer) -> Step<A::Reply> {
         let Some((number, place)) = self.asked.remove(&id) else { return Step::Wait };
         let Some(under_way) = self.under_way.get_mut(&number) else { return Step::Wait };

@@ -1,7 +1,7 @@
-//! What a node can do beyond the version of the protocol that it speaks, and what one is sent that cannot do all of it.
+//! Optional protocol features, and the downgrade of messages for nodes that lack them.
 //!
-//! Nodes of two releases run side by side while a cluster is upgraded. What the older one does not know would end its
-//! connection: it is said otherwise, or not at all.
+//! Nodes of two releases run side by side during a rolling upgrade. An unknown message would make the older node close
+//! the connection, so the sender substitutes an older message or sends nothing.
 
 use std::borrow::Cow;
 
@@ -16,49 +16,49 @@ use crate::operation::{Operation, Read, Request, Write};
 /// 64 KiB that such a node's store takes as the key of a record.
 const SHORT_NAME_BYTES: usize = 40 * 1024;
 
-/// What a node can do: bits.
+/// A bit set of the optional protocol features that a node supports.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Capabilities(pub u64);
 
 impl Capabilities {
-    /// It takes reads with the digest of what the node has that passes them on.
+    /// Accepts forwarded reads that carry the forwarding node's digest.
     pub const READS_WITH_DIGEST: Self = Self(1);
-    /// It says where it stands on a key once that is on disk.
+    /// Reports its state of a key once that state is on disk.
     pub const STORED: Self = Self(2);
-    /// It takes part in decisions of the whole cluster by name.
+    /// Takes part in the gossip of [cluster metadata](crate::Decisions).
     pub const DECISIONS: Self = Self(4);
-    /// It says what its partitions take.
+    /// Reports the stored size of its partitions.
     pub const WEIGHTS: Self = Self(8);
-    /// It counts answers by the picture of those who give them.
+    /// Counts an answer according to the view of the node that gave it.
     pub const PLACED_ANSWERS: Self = Self(16);
-    /// It reads ranges of the names of a key's cells.
+    /// Reads ranges of cell names.
     pub const RANGES: Self = Self(32);
-    /// It has its application say something of what is read.
+    /// Executes read-only procedures.
     pub const LOOKS: Self = Self(64);
-    /// It counts the frames of a connection, and mixes their sums with their numbers.
+    /// Numbers the frames of a connection, and mixes each number into the frame's checksum.
     pub const NUMBERED_FRAMES: Self = Self(128);
-    /// It has a stream from another if it is told that this one cannot be read.
+    /// Streams a partition from another replica when told that the source cannot read it.
     pub const UNREADABLE: Self = Self(256);
-    /// It counts who holds the writes that it has passed on, and tells others who count.
+    /// Counts the acknowledgements of writes that it forwarded, and sends its own to the node that counts.
     pub const COUNTS_HOLDERS: Self = Self(512);
-    /// It keeps notes beside a key's cells ([`CellKind::Note`](crate::CellKind::Note)).
+    /// Stores notes beside a key's cells ([`CellKind::Note`](crate::CellKind::Note)).
     pub const NOTES: Self = Self(1024);
-    /// On each connection it says every now and then that it is there, and how much it has dealt with in all; the heads of
-    /// its frames have sums of their own.
+    /// Sends heartbeats on each connection with the total that it has processed, and checksums frame headers
+    /// separately.
     pub const WATCHED: Self = Self(2048);
-    /// Its frames say when they were sent.
+    /// Puts the send time in its frames.
     pub const TIMED: Self = Self(4096);
-    /// It is told who has looked through a partition in place of the one that it has asked.
+    /// Accepts an answer that names the owner which scanned a partition in place of the node asked.
     pub const RELAYED: Self = Self(8192);
-    /// It says who may take themselves for owners of a partition.
+    /// Reports which nodes may still act as owners of a partition.
     pub const FORMERS: Self = Self(16_384);
-    /// It stores cells whose names are longer than 40 KiB.
+    /// Stores cells whose names are longer than 40 KiB.
     pub const LONG_NAMES: Self = Self(32_768);
-    /// It lists keys that have only notes, and writes siblings of any kind of cell: what a complete backup needs.
+    /// Lists keys that have only notes, and writes siblings of any kind of cell. A complete backup needs both.
     pub const WHOLE_COPIES: Self = Self(65_536);
-    /// It merges entries as their [labels](crdt::rules::Label) say, and adds increments to any number.
+    /// Merges entries according to their [labels](crdt::rules::Label), and increments any finite number.
     pub const LABELS: Self = Self(131_072);
-    /// Those of this program.
+    /// All capabilities of this build.
     pub const OURS: Self = Self(
         Self::READS_WITH_DIGEST.0
             | Self::STORED.0
@@ -80,13 +80,13 @@ impl Capabilities {
             | Self::LABELS.0,
     );
 
-    /// Does it have all of these?
+    /// Returns whether the set contains all of `wanted`.
     #[must_use]
     pub fn has(self, wanted: Self) -> bool {
         self.0 & wanted.0 == wanted.0
     }
 
-    /// What both have.
+    /// Returns the capabilities that both sets contain.
     #[must_use]
     pub fn common(self, other: Self) -> Self {
         Self(self.0 & other.0)
@@ -94,7 +94,7 @@ impl Capabilities {
 }
 
 impl Message {
-    /// What a node is sent that can do this: the message as it is, another in its place, or nothing.
+    /// Returns the message to send to a node with these capabilities: this one, a substitute, or none.
     #[must_use]
     pub fn understood(&self, theirs: Capabilities) -> Option<Cow<'_, Self>> {
         if !theirs.has(Capabilities::LONG_NAMES) && self.longest_name() > SHORT_NAME_BYTES {
@@ -186,7 +186,7 @@ impl Message {
         }
     }
 
-    /// What says the same but for the picture by which the sender lives.
+    /// Returns the equivalent message without information about the sender's view.
     fn unplaced(&self) -> Self {
         match self.clone() {
             Message::HeldUnder(ticket, partition, medium, _) => Message::DeltaHeld(ticket, partition, medium),
@@ -201,7 +201,7 @@ impl Message {
 }
 
 impl Gossip {
-    /// Is it understood by a node that can do this?
+    /// Returns whether a node with these capabilities can decode the message.
     #[must_use]
     pub fn is_understood(&self, theirs: Capabilities) -> bool {
         match self {

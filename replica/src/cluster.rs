@@ -1,8 +1,8 @@
-//! Membership of one node: joining, the member list's gossip, and who answers.
+//! Cluster membership: joining, gossip of the member list, and liveness.
 //!
-//! A state machine like the replica's: events in, actions out. A node hears from every member it talks to; one that
-//! has been silent too long, or says that it hears nothing from here, is skipped until both hear each other again. This
-//! never changes who owns what.
+//! Like the core, this is a state machine that takes events and returns actions. A member that has been silent for too
+//! long, or reports that it does not hear this node, is skipped until both hear each other again. Liveness never
+//! changes ownership.
 
 mod automatic;
 mod gossip;
@@ -21,14 +21,14 @@ use crate::detector::{Detector, Health, Swim};
 use crate::id::{Actor, ClusterId, Incarnation, NodeId, PartitionId};
 use crate::layout::{LayoutChange, Member, Members, PartitionSet, Presence, View, propose};
 
-/// After how long a silence a node is skipped that others do not hear either.
+/// The silence after which a node is skipped, if other nodes do not hear it either.
 pub const SILENCE_MS: u64 = 1_500;
 
-/// The membership machine.
+/// The membership state machine of one node.
 #[derive(Debug)]
 pub struct Cluster {
     me: NodeId,
-    /// Whoever had its address in an earlier run than this one, has it no more.
+    /// This node replaces the members that had its address in an incarnation before this one.
     joined_in: Incarnation,
     members: Members,
     contacts: BTreeMap<NodeId, Contact>,
@@ -36,17 +36,17 @@ pub struct Cluster {
     health: Health,
     view: Arc<View>,
     changed: bool,
-    /// What an operator wants of the layout, and has not committed.
+    /// Layout changes that an operator has staged and not committed.
     staged: Vec<LayoutChange>,
     commits_by_itself: bool,
     decisions: Decisions,
 }
 
 impl Cluster {
-    /// Starts with what this node says of itself and the list it kept, if any. A node that joins others, or has a
-    /// kept list, is filled for what it says there; one that begins a cluster holds everything.
+    /// Creates the state machine from this node's own entry and its stored member list, if any.
     ///
-    /// Whoever joins takes the place of those who had its address.
+    /// A node that joins or restarts holds the partitions that its entry lists. A node that founds a cluster holds all
+    /// of them. A joining node replaces the members that had its address.
     #[must_use]
     pub fn new(me: NodeId, mut own: Member, kept: Option<Members>, replicas: u8) -> Self {
         let detector = Box::new(Swim::new(me, own.incarnation));
@@ -75,21 +75,22 @@ impl Cluster {
         }
     }
 
-    /// The same with another detector of failures than [`Swim`].
+    /// Sets the failure detector. The default is [`Swim`].
     #[must_use]
     pub fn with_detector(self, detector: Box<dyn Detector>) -> Self {
         Self { detector, ..self }
     }
 
-    /// The same with what it has kept of decisions.
+    /// Sets the cluster metadata that the node has stored.
     #[must_use]
     pub fn with_decisions(self, decisions: Decisions) -> Self {
         Self { decisions, ..self }
     }
 
-    /// The same, planned from the first node on: if it begins a cluster, it commits the first layout, in which it bears
-    /// everything. Whoever joins then bears nothing before the next is committed. Changes nothing if there are others, or
-    /// a layout, already.
+    /// Commits a first layout that gives this node every partition, if it founds a cluster.
+    ///
+    /// Nodes that join later own nothing until the next layout is committed. Has no effect if there are other members
+    /// or a layout already.
     #[must_use]
     pub fn with_planned_placement(mut self) -> Self {
         let is_alone = self.members.cluster.0.is_some() && self.members.nodes.len() == 1;
@@ -103,33 +104,34 @@ impl Cluster {
         self
     }
 
-    /// The same of a member that starts again, and has been reached at its address ever since it joined in this run: it
-    /// may not have heard yet of one whose place it had taken. Of others at its address it takes nobody's place: where
-    /// addresses are given out anew at every start, it may be that of one who is about to be back at another.
+    /// Sets the incarnation in which a restarting member joined, if it has kept its address since.
+    ///
+    /// The node may not yet have heard of the member that it replaced then. It replaces no later member at its address:
+    /// where addresses are reassigned at every start, that member may be about to return at another one.
     #[must_use]
     pub fn joined_in(self, run: Incarnation) -> Self {
         Self { joined_in: self.joined_in.max(run), ..self }
     }
 
-    /// Under which this node decides.
+    /// The actor under which this node commits layouts and metadata.
     fn actor(&self) -> Actor {
         let incarnation = self.members.nodes.get(&self.me).map_or(Incarnation(0), |own| own.incarnation);
         Actor { node: self.me, incarnation }
     }
 
-    /// Tells apart what nodes know of the cluster.
+    /// Returns a digest of the member list and the cluster metadata.
     #[must_use]
     pub fn digest(&self) -> u64 {
         self.members.digest() ^ self.decisions.digest()
     }
 
-    /// The current picture.
+    /// Returns the current view.
     #[must_use]
     pub fn view(&self) -> &Arc<View> {
         &self.view
     }
 
-    /// The connections to keep and the list to send, at the start.
+    /// Emits the initial actions: the connections to open, the first view and any stored metadata.
     pub fn start(&mut self, out: &mut Vec<ClusterAction>) {
         if let Some(address) = self.members.nodes.get(&self.me).map(|own| own.peer_address) {
             let replaced: Vec<_> = self.members.before_at(self.me, address, self.joined_in).collect();
@@ -143,7 +145,7 @@ impl Cluster {
         }
     }
 
-    /// This node holds everything of a partition, or nothing of it any more.
+    /// Records that this node now holds complete copies of these partitions, or has dropped them.
     pub fn set_filled(&mut self, partitions: &[PartitionId], to: Presence, now_ms: u64, out: &mut Vec<ClusterAction>) {
         let Some(own) = self.members.nodes.get_mut(&self.me) else { return };
         let changed = partitions.iter().filter(|partition| own.filled.set(**partition, to)).count();
@@ -172,10 +174,10 @@ impl Cluster {
         }
     }
 
-    /// Whoever would serve a partition that it had lost was not told of writes meanwhile: it says in the same breath
-    /// that it has to be filled. (Were the new layouts kept without that, a crash in between would have it serve.) One
-    /// that has never heard of the layout by which it had lost it was counted with by every strict write all that time:
-    /// it serves.
+    /// Marks as not filled the partitions that this node would serve again after losing ownership, since it missed
+    /// writes meanwhile. This must be stored together with the new layouts, or the node would serve stale data after a
+    /// crash. A node that never saw the layout that took the partition away keeps serving: every strict write counted
+    /// it all along.
     fn let_go_of_what_was_lost(&mut self, before: &View) {
         let Some(own) = self.members.nodes.get_mut(&self.me) else { return };
         let mut has_lost = false;

@@ -1,8 +1,7 @@
-//! What an application has decided for the whole cluster: values by name, told by gossip to every node, whoever owns
-//! what.
+//! Cluster metadata: named values that are gossiped to every node, regardless of partition ownership.
 //!
-//! Each is a causal value, as a layout is: what is decided replaces what its node knew, and what two nodes decide at
-//! once is kept side by side until one more decision has seen both.
+//! Each is a causal value, like a layout. A write replaces the values that its node knew, and concurrent writes stay as
+//! siblings until a later write has seen both.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -14,16 +13,16 @@ use crate::digest::{hash_of, mix};
 use crate::id::{Actor, Dot};
 use crate::operation::ByteString;
 
-/// How many names may ever have been used: each keeps what it has seen, even when nothing is decided under it any more.
+/// The maximum number of metadata names ever used. A deleted name still counts, as it keeps its causal context.
 pub const MAX_DECISIONS: usize = 1_024;
-/// The longest name.
+/// The maximum length of a metadata name.
 pub const MAX_DECISION_NAME_BYTES: usize = 256;
-/// The longest value.
+/// The maximum length of a metadata value.
 pub const MAX_DECISION_BYTES: usize = 256 * 1024;
-/// How much names and values may come to, all together: whoever lacks one is told all.
+/// The maximum total size of all metadata names and values. A node that lacks one is sent all of them.
 pub const MAX_DECISIONS_BYTES: usize = 1024 * 1024;
 
-/// The decisions that hold.
+/// The cluster metadata: a gossiped map from names to sibling values.
 ///
 /// ```
 /// use replica::{Actor, Decisions, Incarnation, NodeId};
@@ -44,7 +43,7 @@ pub const MAX_DECISIONS_BYTES: usize = 1024 * 1024;
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Decisions(BTreeMap<ByteString, Siblings<Actor, ByteString>>);
 
-/// Why something was not decided.
+/// The reason why a metadata write was rejected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Undecided {
     /// The name is too long.
@@ -53,17 +52,17 @@ pub enum Undecided {
     Value(usize),
     /// Too many names have been used.
     TooMany,
-    /// It would be too much, together with the rest.
+    /// The total size would exceed the limit.
     TooMuch,
 }
 
 impl fmt::Display for Undecided {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Undecided::Name(bytes) => write!(f, "a name of {bytes} bytes: at most {MAX_DECISION_NAME_BYTES}"),
-            Undecided::Value(bytes) => write!(f, "a value of {bytes} bytes: at most {MAX_DECISION_BYTES}"),
-            Undecided::TooMany => write!(f, "{MAX_DECISIONS} names have been used, and there can be no others"),
-            Undecided::TooMuch => write!(f, "all that is decided may take {MAX_DECISIONS_BYTES} bytes"),
+            Undecided::Name(bytes) => write!(f, "the name has {bytes} bytes; the limit is {MAX_DECISION_NAME_BYTES}"),
+            Undecided::Value(bytes) => write!(f, "the value has {bytes} bytes; the limit is {MAX_DECISION_BYTES}"),
+            Undecided::TooMany => write!(f, "cluster metadata has used all {MAX_DECISIONS} names"),
+            Undecided::TooMuch => write!(f, "cluster metadata is limited to {MAX_DECISIONS_BYTES} bytes in total"),
         }
     }
 }
@@ -71,29 +70,29 @@ impl fmt::Display for Undecided {
 impl std::error::Error for Undecided {}
 
 impl Decisions {
-    /// Has nothing ever been decided?
+    /// Returns whether no name has ever been written.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    /// Names under which something is decided, each with what: several values if they were decided at once.
+    /// Iterates over the names that have values, each with its values. Concurrent writes leave several.
     pub fn iter(&self) -> impl Iterator<Item = (&[u8], impl Iterator<Item = &[u8]>)> {
         let of = |siblings: &'_ Siblings<Actor, ByteString>| siblings.live().iter().len() > 0;
         let decided = self.0.iter().filter(move |(_, siblings)| of(siblings));
         decided.map(|(name, siblings)| (name.0.as_slice(), siblings.live().iter().map(|(_, value)| value.0.as_slice())))
     }
 
-    /// What is decided under a name.
+    /// Iterates over the values of a name.
     pub fn of(&self, name: &[u8]) -> impl Iterator<Item = &[u8]> {
         let siblings = self.0.get(&ByteString::from(name)).into_iter();
         siblings.flat_map(|siblings| siblings.live().iter().map(|(_, value)| value.0.as_slice()))
     }
 
-    /// Puts a value, or none, in the place of those that are here.
+    /// Replaces the known values of a name with `value`, or deletes them if it is `None`.
     ///
     /// # Errors
-    /// [`Undecided`]; nothing is changed.
+    /// [`Undecided`] if a size limit would be exceeded. Nothing is changed then.
     pub fn decide(&mut self, actor: Actor, name: &[u8], value: Option<&[u8]>) -> Result<(), Undecided> {
         if name.len() > MAX_DECISION_NAME_BYTES {
             return Err(Undecided::Name(name.len()));
@@ -118,14 +117,16 @@ impl Decisions {
         Ok(())
     }
 
-    /// Takes over what others have decided; says whether that changed anything. What is over the limits is passed over:
-    /// of more than there may be, all nodes keep the smallest names, so that they end up with the same.
+    /// Merges another node's metadata, and returns whether anything changed.
+    ///
+    /// Oversized names and values are skipped. Above the total limits every node keeps the smallest names, so that all
+    /// converge.
     pub fn merge(&mut self, other: &Self) -> bool {
         let before = self.digest();
         for (name, theirs) in &other.0 {
             let is_long = theirs.live().iter().any(|(_, value)| value.0.len() > MAX_DECISION_BYTES);
             if !is_long && name.0.len() <= MAX_DECISION_NAME_BYTES {
-                // One decision is never two: whoever decides has an incarnation of its own.
+                // This cannot fail: each writer has its own incarnation, so no dot names two values.
                 let _ = self.0.entry(name.clone()).or_default().sync(theirs);
             }
         }
@@ -138,7 +139,7 @@ impl Decisions {
         self.digest() != before
     }
 
-    /// Tells them apart: what is the same has the same digest; 0 if nothing has ever been decided.
+    /// Returns a digest that is equal for equal metadata, and 0 if no name has ever been written.
     #[must_use]
     pub fn digest(&self) -> u64 {
         self.0.iter().fold(0, |digest, (name, siblings)| {
@@ -149,7 +150,7 @@ impl Decisions {
     }
 }
 
-/// What a name takes, with what is decided under it.
+/// The size of a name and its values.
 fn size(name: &ByteString, siblings: &Siblings<Actor, ByteString>) -> usize {
     name.0.len() + siblings.live().iter().map(|(_, value)| value.0.len()).sum::<usize>()
 }

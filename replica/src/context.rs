@@ -1,20 +1,20 @@
-//! What has been seen, by nodes and not by their runs.
+//! Causal contexts with one row per node instead of one per incarnation.
 //!
-//! Each start of a node is a run with a name of its own, so that no dot ever names two writes. A set that kept each run
-//! apart would grow with every restart, for ever. So the events of all runs of a node stand in one row here, in the
-//! order of the runs:
+//! Each start of a node is a new incarnation, so that no dot ever names two writes. A context with a row per
+//! incarnation would grow with every restart. Here the events of all incarnations of a node share one row, in
+//! incarnation order:
 //!
 //! ```text
-//! place of a dot   =  incarnation << 30 | counter          counters begin with 1
-//! seal of a run    =  incarnation << 30                    "of all runs before this one everything is here"
+//! index of a dot           =  incarnation << 30 | counter     counters start at 1
+//! seal of an incarnation   =  incarnation << 30               "all events of earlier incarnations are here"
 //!
-//!      run 7            run 9                  run 7 and before are over: the place between is filled
-//! ..|1 2 3 4 |. . . .|S 1 2 3 ..    ->    ..|1 2 3 4 . . . S 1 2 3 ..     one stretch, however many runs there were
+//!   incarnation 7    incarnation 9            after 7 is retired and the gap is filled
+//! ..|1 2 3 4 |. . . .|S 1 2 3 ..      ->    ..|1 2 3 4 . . . S 1 2 3 ..     one interval
 //! ```
-//! A run that is over ends somewhere. Once every replica has all there is of it, the places behind its end, which
-//! nobody will ever take, count as seen; the stretches of all runs then are one. (Design, 2.3: "node x: everything
-//! below incarnation i".) Replicas do not fill at the same moment. Each *seals* first, which says in its clock that it
-//! has everything before; whoever compares clocks takes the seal for all of that ([`Context::lacking`]).
+//! An incarnation that has ended has a last event. Once every replica has all of its events, the unused indexes after
+//! that event count as seen, and the intervals of all incarnations join into one. Replicas do not fill this gap at the
+//! same moment. Each *seals* first, which records in its clock that it has all earlier events. A comparison of clocks
+//! treats the seal as covering those events ([`Context::lacking`]).
 
 use std::fmt;
 
@@ -23,14 +23,18 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use crate::id::{Actor, Dot, Incarnation, NodeId};
 
-/// By how many bits the run stands above the counter.
+/// The shift of the incarnation above the counter.
 const RUN_BITS: u32 = 30;
 
-/// The most events of one run of a node in one partition: before that a node begins another.
+/// The maximum number of events of one incarnation in one partition. A node starts a new incarnation before it gets
+/// there.
 pub const MAX_RUN_EVENTS: u64 = (1 << RUN_BITS) - 1;
 
-/// A causal context of this cluster: which events have been seen. (In front of [`causal::CausalContext`]: see the
-/// module's head.)
+/// A causal context: the set of events that have been seen.
+///
+/// It wraps [`causal::CausalContext`] and keeps all incarnations of a node in one row of intervals, so that restarts do
+/// not make it grow. A *seal* in a row (counter 0) says that all events of earlier incarnations are present. Once all
+/// replicas have those events, the gaps between incarnations are *filled* and count as seen.
 ///
 /// ```
 /// use replica::{Actor, Context, Dot, Incarnation, NodeId};
@@ -43,7 +47,7 @@ pub const MAX_RUN_EVENTS: u64 = (1 << RUN_BITS) - 1;
 #[derive(Clone, Default, PartialEq, Eq, Hash)]
 pub struct Context(CausalContext<NodeId>);
 
-/// `{1f..7:3, 1f.9:1-4}`: all of a node up to an event, and events of one run of it.
+/// Formats each interval as `actor:first-last`, or as `dot..dot` if it spans incarnations.
 impl fmt::Debug for Context {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let stretch = |(first, last): (Dot, Dot)| match first.actor == last.actor {
@@ -58,32 +62,34 @@ fn place(actor: &Actor, counter: u64) -> u64 {
     u64::from(actor.incarnation.0) << RUN_BITS | counter
 }
 
-/// The dot at a place; a seal has the counter 0.
+/// The dot at an index of a node's row. A seal has the counter 0.
 fn dot_at(node: NodeId, place: u64) -> Dot {
     let incarnation = Incarnation((place >> RUN_BITS) as u32);
     Dot { actor: Actor { node, incarnation }, counter: place & MAX_RUN_EVENTS }
 }
 
 impl Context {
-    /// Nothing seen.
+    /// Creates an empty context.
     #[must_use]
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// Has nothing been seen?
+    /// Returns whether the context is empty.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    /// How many places; of what was filled, far more than there were events. O(stretches).
+    /// Returns the number of indexes covered. Filled gaps count, so this can far exceed the number of events.
+    /// O(intervals).
     #[must_use]
     pub fn len(&self) -> u64 {
         self.0.len()
     }
 
-    /// How many events, at least: of a stretch over several runs only those of the last are counted. O(stretches).
+    /// Returns a lower bound on the number of events. An interval that spans incarnations counts only those of the
+    /// last. O(intervals).
     #[must_use]
     pub fn events(&self) -> u64 {
         let of_stretch = |(first, last): (Dot, Dot)| match first.actor == last.actor {
@@ -93,22 +99,22 @@ impl Context {
         self.stretches().map(of_stretch).sum()
     }
 
-    /// Has this event been seen? O(log nodes + log stretches).
+    /// Returns whether the context contains this event. O(log nodes + log intervals).
     #[must_use]
     pub fn contains(&self, dot: &Dot) -> bool {
         self.0.contains(&causal::Dot { actor: dot.actor.node, counter: place(&dot.actor, dot.counter) })
     }
 
-    /// Sees one event; says whether it was new.
+    /// Adds an event, and returns whether it was new.
     ///
     /// # Panics
-    /// If its counter is 0 or beyond [`MAX_RUN_EVENTS`]: it names no event.
+    /// If the counter is 0 or greater than [`MAX_RUN_EVENTS`].
     pub fn insert(&mut self, dot: Dot) -> bool {
-        assert!((1..=MAX_RUN_EVENTS).contains(&dot.counter), "a counter is from 1 to 2^30 - 1");
+        assert!((1..=MAX_RUN_EVENTS).contains(&dot.counter), "a dot's counter must be from 1 to 2^30 - 1");
         self.0.insert(causal::Dot { actor: dot.actor.node, counter: place(&dot.actor, dot.counter) })
     }
 
-    /// The greatest counter seen of a run, 0 if none.
+    /// Returns the greatest counter seen of an actor, or 0 if there is none.
     #[must_use]
     pub fn max(&self, actor: &Actor) -> u64 {
         let (first, last) = (place(actor, 1), place(actor, MAX_RUN_EVENTS));
@@ -122,41 +128,40 @@ impl Context {
         self.0.iter().filter_map(|(node, row)| Some(dot_at(*node, row.runs().last()?.last)))
     }
 
-    /// Sees everything `other` has seen.
+    /// Adds all events of `other`.
     pub fn union(&mut self, other: &Self) {
         self.0.union(&other.0);
     }
 
-    /// What this context has seen and `other` has not.
+    /// Returns the events that are in this context and not in `other`.
     #[must_use]
     pub fn minus(&self, other: &Self) -> Self {
         Self(self.0.minus(&other.0))
     }
 
-    /// What both have seen.
+    /// Returns the events that are in both contexts.
     #[must_use]
     pub fn intersection(&self, other: &Self) -> Self {
         Self(self.0.intersection(&other.0))
     }
 
-    /// Has this context seen everything `other` has?
+    /// Returns whether this context contains all of `other`.
     #[must_use]
     pub fn covers(&self, other: &Self) -> bool {
         self.0.covers(&other.0)
     }
 
-    /// Every event, ascending. O(events): for small contexts, of which nothing was filled.
+    /// Iterates over all events in ascending order. O(events), so use it only on small contexts without filled gaps.
     pub fn dots(&self) -> impl Iterator<Item = Dot> + '_ {
         self.0.dots().map(|at| dot_at(at.actor, at.counter)).filter(|dot| dot.counter > 0)
     }
 
-    /// The stretches of each node without a gap: its first event and its last (which has the counter 0 where it ends in
-    /// a seal).
+    /// Iterates over each node's intervals as their first and last dots. A seal appears as a dot with the counter 0.
     pub fn stretches(&self) -> impl Iterator<Item = (Dot, Dot)> + '_ {
         self.0.runs().map(|(node, run)| (dot_at(*node, run.first), dot_at(*node, run.last)))
     }
 
-    /// Sees all from one dot to another of the same node, both included; says whether there can be such a stretch.
+    /// Adds the inclusive interval between two dots of one node, and returns whether that interval is valid.
     pub fn insert_stretch(&mut self, first: &Dot, last: &Dot) -> bool {
         let run = Run { first: place(&first.actor, first.counter), last: place(&last.actor, last.counter) };
         let are_counters = first.counter.max(last.counter) <= MAX_RUN_EVENTS;
@@ -167,23 +172,23 @@ impl Context {
         is_one
     }
 
-    /// Adds a stretch behind all others.
+    /// Adds an interval after all others.
     pub(crate) fn push(&mut self, node: NodeId, run: Run) {
         self.0.insert_run(node, run);
     }
 
-    /// The same stretches as they stand in their rows, ascending.
+    /// The intervals as row indexes, ascending.
     pub(crate) fn runs(&self) -> impl Iterator<Item = (NodeId, Run)> + '_ {
         self.0.runs().map(|(node, run)| (*node, run))
     }
 
-    /// Everything that a run, or one of the same node before it, could have minted, as far as it is in here.
+    /// Returns the part of this context that belongs to `actor` or to earlier incarnations of its node.
     #[must_use]
     pub fn until(&self, actor: &Actor) -> Self {
         self.intersection(&Self::everything_until(actor))
     }
 
-    /// Everything that a run, or one of the same node before it, could have minted.
+    /// Returns every dot that `actor` or an earlier incarnation of its node could have minted.
     #[must_use]
     pub fn everything_until(actor: &Actor) -> Self {
         let mut all = Self::new();
@@ -191,7 +196,7 @@ impl Context {
         all
     }
 
-    /// Everything that a run could have minted.
+    /// Returns every dot that `actor` could have minted.
     #[must_use]
     pub fn everything_of(actor: &Actor) -> Self {
         let mut all = Self::new();
@@ -200,35 +205,35 @@ impl Context {
         all
     }
 
-    /// Says that everything of the runs of this node before this one is here: all that there is of them.
+    /// Records that all events of this node's earlier incarnations are present.
     pub(crate) fn seal(&mut self, actor: &Actor) {
         if actor.incarnation.0 > 0 {
             self.0.insert(causal::Dot { actor: actor.node, counter: place(actor, 0) });
         }
     }
 
-    /// Does it say so?
+    /// Returns whether the context has this incarnation's seal.
     pub(crate) fn is_sealed(&self, actor: &Actor) -> bool {
         self.0.contains(&causal::Dot { actor: actor.node, counter: place(actor, 0) })
     }
 
-    /// Is everything before this run counted as seen?
+    /// Returns whether everything before this incarnation counts as seen.
     pub(crate) fn is_filled_up_to(&self, actor: &Actor) -> bool {
         let row = self.0.of(&actor.node).map_or(&[][..], |row| row.runs());
         row.first().is_some_and(|run| run.first == 1 && run.last >= place(actor, 0))
     }
 
-    /// Has it seen something of this run, or of a later one of the same node?
+    /// Returns whether the context has anything of this or a later incarnation of the node.
     pub(crate) fn reaches(&self, actor: &Actor) -> bool {
         self.0.of(&actor.node).is_some_and(|row| row.runs().last().is_some_and(|run| run.last >= place(actor, 0)))
     }
 
-    /// Counts everything before this run as seen.
+    /// Counts everything before this incarnation as seen.
     pub(crate) fn fill(&mut self, actor: &Actor) {
         self.0.insert_run(actor.node, Run { first: 1, last: place(actor, 0) });
     }
 
-    /// What `other` has seen and is not here: events that there may be. What stands before a seal is here.
+    /// Returns the possible events that `other` has and this context lacks. Everything before a seal counts as present.
     #[must_use]
     pub fn lacking(&self, other: &Self) -> Self {
         let mut missing = other.0.minus(&self.0);
@@ -251,30 +256,30 @@ impl Context {
         Self(if seals.is_empty() { missing } else { missing.minus(&seals) })
     }
 
-    /// Is everything here that `other` has seen, as far as there are events of it?
+    /// Returns whether [`Self::lacking`] is empty: unlike [`Self::covers`], this takes seals into account.
     #[must_use]
     pub fn has_all_of(&self, other: &Self) -> bool {
         self.covers(other) || self.lacking(other).is_empty()
     }
 }
 
-/// The places of so many events more from this one on, if there are so many; a stretch may begin with a seal.
+/// The indexes from `first` to `more` events later, if they are in range. The interval may begin with a seal.
 pub(crate) fn stretch_from(first: &Dot, more: u64) -> Option<Run> {
     let first = (first.counter <= MAX_RUN_EVENTS).then(|| place(&first.actor, first.counter)).filter(|at| *at > 0)?;
     let last = first.checked_add(more).filter(|last| *last <= MAX_COUNTER)?;
     Some(Run { first, last })
 }
 
-/// The last seal in a stretch.
+/// The last seal in an interval.
 fn seal_in(run: &Run) -> Option<u64> {
     let last = run.last >> RUN_BITS << RUN_BITS;
     (last >= run.first && last > 0).then_some(last)
 }
 
-/// For what speaks of single events, run by run.
+/// Converts a context that has one row per incarnation.
 ///
 /// # Errors
-/// Its actor, if there is a counter that no run comes to.
+/// The actor, if one of its counters exceeds [`MAX_RUN_EVENTS`].
 impl TryFrom<&CausalContext<Actor>> for Context {
     type Error = Actor;
 
@@ -290,10 +295,10 @@ impl TryFrom<&CausalContext<Actor>> for Context {
     }
 }
 
-/// The same back.
+/// Converts to a context that has one row per incarnation.
 ///
 /// # Errors
-/// Its last run, if there is a stretch over several: such a context does not speak of single events.
+/// The last actor of an interval that spans incarnations or begins with a seal, as that is not a set of single events.
 impl TryFrom<&Context> for CausalContext<Actor> {
     type Error = Actor;
 

@@ -1,8 +1,8 @@
-//! Map and reduce over everything there is: every partition once, at one of its owners (coverage), page by page.
+//! Map-reduce as a coverage query: visits every partition once, at one of its owners, page by page.
 //!
-//! The code is the application's own ([`Procedures::map`] and [`Procedures::reduce`]), and runs where the data is; only
-//! what a page comes to travels. Results are there as they come, and whoever has enough asks no further: there is
-//! nothing to cancel elsewhere. (Dean, Ghemawat: *MapReduce*, OSDI 2004; Riak's MapReduce and coverage plans.)
+//! The application's [`Procedures::map`] and [`Procedures::reduce`] run where the data is, and only each page's reduced
+//! result is sent. Partial results are available as pages arrive. To stop, the caller asks for no more pages; there is
+//! nothing to cancel remotely. (Dean, Ghemawat: *MapReduce*, OSDI 2004; Riak's MapReduce and coverage plans.)
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -15,21 +15,22 @@ use crate::record::KeyHash;
 
 pub(crate) use crate::partition::reduced::Reduced;
 
-/// How many pages are asked for at once: whoever has all of them has others waiting behind them.
+/// The maximum number of pages in flight, which limits the delay for other requests at one node.
 const PAGES_AT_ONCE: usize = 8;
-/// How many keys one page looks at.
+/// The number of keys per page.
 const PAGE_KEYS: u32 = 256;
-/// How often in all a page is asked for again that could not be had: owners change, and nodes end.
+/// The total number of retries for pages that fail because owners change or nodes stop.
 const AGAIN: u32 = 256;
-/// What a sweep may come to.
+/// The maximum size of the result.
 const RESULT_BYTES: usize = 64 * 1024 * 1024;
 
-/// A sweep over partitions. A state machine: hand its requests to a core (or a node), and the answers back.
+/// A map-reduce query over partitions. It is a state machine: pass its requests to a core or node, and the answers
+/// back.
 ///
 /// ```
 /// use replica::{Answer, ByteString, CellKind, Failure, Keys, Mapped, PartitionId, Procedures, Receipt, Sweep};
 ///
-/// /// How many keys there are, by the first letter of their names.
+/// /// Counts keys by their first letter.
 /// #[derive(Debug)]
 /// struct Letters;
 ///
@@ -50,7 +51,7 @@ const RESULT_BYTES: usize = 64 * 1024 * 1024;
 /// let mut sweep = Sweep::new("letters", [PartitionId::of_slot(0)]);
 /// let (id, request) = sweep.next_request().expect("there is a partition");
 /// assert!(sweep.next_request().is_none(), "and no more");
-/// // What a core answers to `Event::Client(id, request)`:
+/// // A core's answer to `Event::Client(id, request)`:
 /// let page = Answer::Mapped(vec![(b"a"[..].into(), vec![2].into())], None, Receipt::default());
 /// sweep.answered(id, page, &Letters)?;
 /// assert!(sweep.is_done());
@@ -65,14 +66,14 @@ pub struct Sweep {
     waiting: VecDeque<(PartitionId, KeyHash)>,
     asked: BTreeMap<RequestId, (PartitionId, KeyHash)>,
     next: u64,
-    /// How often a page may be asked for again.
+    /// The number of retries left.
     again: u32,
     results: Reduced,
     receipt: Receipt,
 }
 
 impl Sweep {
-    /// A job to be done over these partitions: all of them, for everything there is.
+    /// Creates a query that runs `job` over these partitions.
     pub fn new(job: impl Into<ByteString>, partitions: impl IntoIterator<Item = PartitionId>) -> Self {
         let waiting: VecDeque<_> = partitions.into_iter().map(|partition| (partition, KeyHash(0))).collect();
         let (asked, results) = (BTreeMap::new(), Reduced::default());
@@ -89,7 +90,7 @@ impl Sweep {
         }
     }
 
-    /// The next page to ask for; nothing if enough are asked for, or none is left.
+    /// Returns the request for the next page, or `None` if enough are in flight or none is left.
     pub fn next_request(&mut self) -> Option<(RequestId, Request)> {
         if self.asked.len() >= PAGES_AT_ONCE {
             return None;
@@ -102,11 +103,11 @@ impl Sweep {
         Some((id, Request::new(partition, Vec::new(), operation)))
     }
 
-    /// A page has been answered.
+    /// Handles the answer to a page request.
     ///
     /// # Errors
-    /// The [`Failure`] of the page, or of reducing it: the sweep is over then. [`Failure::TooMuch`] if all pages
-    /// together come to more than 64 MiB.
+    /// The [`Failure`] of the page or of reducing it, which ends the query. [`Failure::TooMuch`] if the result exceeds
+    /// 64 MiB.
     pub fn answered(&mut self, id: RequestId, answer: Answer, procedures: &dyn Procedures) -> Result<(), Failure> {
         let Some((partition, from)) = self.asked.remove(&id) else { return Ok(()) };
         let (page, next) = match answer {
@@ -130,32 +131,32 @@ impl Sweep {
         }
         match next {
             Some(next) if next <= from => return Err(Failure::NotUnderstood),
-            // What was begun is finished first.
+            // Finish a started partition first.
             Some(next) => self.waiting.push_front((partition, next)),
             None => self.done += 1,
         }
         Ok(())
     }
 
-    /// Has every partition been swept?
+    /// Returns whether every partition is complete.
     #[must_use]
     pub fn is_done(&self) -> bool {
         self.done == self.partitions
     }
 
-    /// How many partitions have been swept, and how many there are.
+    /// Returns the number of completed partitions and the total.
     #[must_use]
     pub fn progress(&self) -> (usize, usize) {
         (self.done, self.partitions)
     }
 
-    /// The owners that have answered so far.
+    /// Returns the owners that have answered so far.
     #[must_use]
     pub fn receipt(&self) -> &Receipt {
         &self.receipt
     }
 
-    /// What it has come to so far, by name.
+    /// Iterates over the results so far, by name.
     pub fn results(&self) -> impl Iterator<Item = (&ByteString, &ByteString)> {
         self.results.values().iter()
     }

@@ -1,9 +1,8 @@
-//! Who seems to be there. Advisory: it decides who stands in for whom, never who owns what.
+//! Failure detection. It is advisory: it selects stand-ins and never changes ownership.
 //!
-//! Two things are told apart. The *link* to a node is judged by [`Cluster`](crate::Cluster) from what arrives on it:
-//! whoever is heard is there, whatever others say. The *process* is judged by a [`Detector`], which asks others as
-//! well: a node that is silent here and that nobody else can reach either is given up sooner than one that only this
-//! link has lost. How long either takes is stretched by the observer's own [`Health`].
+//! [`Cluster`](crate::Cluster) judges the *link* to a node by what arrives on it: a node that is heard is alive,
+//! whatever others report. A [`Detector`] judges the *process*, and also asks other nodes. A node that no member can
+//! reach is given up sooner than one that only this link has lost. Poor local [`Health`] extends both timeouts.
 
 mod health;
 mod swim;
@@ -15,37 +14,37 @@ use crate::id::{Incarnation, NodeId};
 pub(crate) use health::Health;
 pub use swim::Swim;
 
-/// What a detector wants sent to a node.
+/// An encoded failure detector message and its recipient.
 pub type Word = (NodeId, Vec<u8>);
 
-/// What a detector believes of a node's process.
+/// A failure detector's assessment of a node's process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Opinion {
-    /// It answers somebody.
+    /// It responds to at least one node.
     Alive,
-    /// It answered nobody who asked of late, or has never been heard of.
+    /// It has failed recent probes, or is unknown.
     Doubtful,
-    /// It has been given up.
+    /// It has been declared dead.
     Down,
 }
 
-/// Finds out which processes run. A state machine: time comes in with each call, words go out as bytes.
+/// A failure detector. It is a state machine: each call passes the time in, and messages come out as bytes.
 pub trait Detector: Debug + Send {
-    /// These nodes are to be watched, each in this run; the node itself may be among them.
+    /// Sets the nodes to watch, with their incarnations. The list may include this node.
     fn watch(&mut self, nodes: &mut dyn Iterator<Item = (NodeId, Incarnation)>, now_ms: u64, out: &mut Vec<Word>);
 
-    /// A detector on another node has said something.
+    /// Handles a message from another node's detector.
     fn hear(&mut self, word: &[u8], now_ms: u64, out: &mut Vec<Word>);
 
-    /// Time has passed; everything takes `stretch_percent` of its usual time (100 to [`MAX_STRETCH_PERCENT`]).
+    /// Advances time. Timeouts are scaled by `stretch_percent`, from 100 to [`MAX_STRETCH_PERCENT`].
     fn tick(&mut self, now_ms: u64, stretch_percent: u64, out: &mut Vec<Word>);
 
-    /// What it believes of a node.
+    /// Returns the current assessment of a node.
     fn opinion(&self, node: NodeId) -> Opinion;
 }
 
-/// How far an observer in bad health stretches its patience, at most.
+/// The maximum scale of failure detection timeouts on a node that stalls, in percent.
 pub const MAX_STRETCH_PERCENT: u64 = 300;
 
-/// How often nodes say that they are there.
+/// The interval between heartbeats.
 pub const HEARTBEAT_MS: u64 = 250;

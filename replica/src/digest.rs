@@ -1,4 +1,4 @@
-//! Sixty-four bits that tell states apart: FNV-1a with a final mix. Not against an adversary.
+//! A non-cryptographic 64-bit digest: FNV-1a with a final mix.
 
 pub(crate) const OFFSET: u64 = 0xcbf2_9ce4_8422_2325;
 const PRIME: u64 = 0x0000_0100_0000_01b3;

@@ -1,9 +1,9 @@
-//! Who calls a node: of two that call under one id, only one is heard.
+//! Detects two processes that use one node id, and accepts only one of them.
 //!
-//! A copied data directory that runs beside the original has the original's node id, and would be taken for it: what
-//! the one has on disk would count as the other's. So an id is bound to the address of the one who was let in, as long
-//! as he talks. Another is refused at the greeting; and if he was let in because the first was silent, the first is not
-//! heard any more when he talks again, by whatever connection he still has.
+//! A copied data directory has the original's node id. If both ran, writes on one disk would count as stored on the
+//! other. So an id is bound to the address of the accepted peer for as long as that peer sends messages, and a second
+//! one is refused at the handshake. If the second was accepted while the first was silent, the first is refused from
+//! then on, even on a connection that it still has.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -11,28 +11,28 @@ use std::net::SocketAddr;
 use crate::cluster::SILENCE_MS;
 use crate::id::NodeId;
 
-/// How long a node is refused before it believes it and ends: the end of its own last run may not have been noticed
-/// yet.
+/// The time for which a node must be refused before it exits. Until then, peers may not have noticed that its previous
+/// process ended.
 pub const REFUSED_MS: u64 = 3 * SILENCE_MS;
 
-/// Why one who calls must not be let in.
+/// The reason to refuse a connecting peer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Objection {
-    /// Its id is this node's own.
+    /// The peer has this node's own id.
     Mine,
-    /// Its id is in use at this address.
+    /// The peer's id is in use at this address.
     InUse(SocketAddr),
 }
 
 #[derive(Clone, Copy, Debug)]
 struct Caller {
-    /// Which connection it is: one that ends late does not speak for the one that has taken its place.
+    /// The connection's number, so that an old connection that closes late does not release its successor's id.
     connection: u64,
     address: SocketAddr,
     heard_at_ms: u64,
 }
 
-/// Those who call a node, by id.
+/// The peers that are connected to this node, by id.
 #[derive(Debug)]
 pub struct Callers {
     me: NodeId,
@@ -40,13 +40,13 @@ pub struct Callers {
 }
 
 impl Callers {
-    /// Nobody calls yet.
+    /// Creates an empty table for the node `me`.
     #[must_use]
     pub fn new(me: NodeId) -> Self {
         Self { me, by_node: BTreeMap::new() }
     }
 
-    /// Why this one must not be let in, who says that it listens at this address - if he must not.
+    /// Returns the reason, if any, to refuse a peer that says it listens at `address`.
     #[must_use]
     pub fn objection(&self, node: NodeId, address: SocketAddr, now_ms: u64) -> Option<Objection> {
         if node == self.me {
@@ -56,11 +56,10 @@ impl Callers {
         Some(Objection::InUse(another.address))
     }
 
-    /// One who was let in has said something on a connection that speaks for it. If another has its id by now, the
-    /// connection has to end.
+    /// Records a message from an accepted peer on this connection.
     ///
     /// # Errors
-    /// The [`Objection`].
+    /// The [`Objection`] if another process now has the id. The connection must then be closed.
     pub fn hear(&mut self, node: NodeId, address: SocketAddr, connection: u64, now_ms: u64) -> Result<(), Objection> {
         match self.objection(node, address, now_ms) {
             Some(why) => Err(why),
@@ -71,15 +70,15 @@ impl Callers {
         }
     }
 
-    /// Where the one who was let in under this id listens, as long as he talks: what is meant for him goes there,
-    /// whatever others say.
+    /// Returns the listening address of the active peer with this id. Messages for it go there, whatever the member
+    /// list says.
     #[must_use]
     pub fn address(&self, node: NodeId, now_ms: u64) -> Option<SocketAddr> {
         self.by_node.get(&node).filter(|caller| caller.talks(now_ms)).map(|caller| caller.address)
     }
 
-    /// A connection has ended. If it was the last that spoke for the node its id is free again: it may come back at
-    /// another address.
+    /// Records a closed connection, and returns whether it was the node's latest. If so, the id is released and may
+    /// return at another address.
     pub fn ended(&mut self, node: NodeId, connection: u64) -> bool {
         let is_its_last = self.by_node.get(&node).is_some_and(|caller| caller.connection == connection);
         is_its_last && self.by_node.remove(&node).is_some()

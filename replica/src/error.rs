@@ -4,10 +4,11 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-/// What a store gives in the place of a record that is there, or may be, and cannot be read: other owners may have it.
+/// The value that a store returns for a record that exists, or may exist, but is unreadable. Other owners may have a
+/// copy.
 pub const DAMAGED: &[u8] = &[0];
 
-/// The store could not do what was asked; the text says what and with which file.
+/// A storage failure. The text names the operation and the file.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StoreError(pub String);
 

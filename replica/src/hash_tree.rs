@@ -1,18 +1,18 @@
-//! A hash tree over the keys of a partition: two replicas whose clocks are equal must have equal sums.
+//! A hash tree over the keys of a partition. Replicas with equal clocks must have equal digests.
 //!
-//! Keys fall by their hash into [`LEAVES`] leaves; a leaf's sum is the exclusive or of what its keys contribute, a
-//! node's that of its leaves, the root's that of all. So one key costs one exclusive or to keep up, whatever the size
-//! of the partition, and a difference is found in three steps (Merkle anti-entropy: Dynamo, section 4.7; here as
-//! verification, for clocks have found what is missing before).
+//! Keys are hashed into [`LEAVES`] leaves. A leaf's digest is the XOR of its keys' contributions, an inner node's is
+//! the XOR of its leaves, and the root's is the XOR of all. An update therefore takes constant time, and a difference
+//! is found in three steps. This is Merkle anti-entropy (Dynamo, section 4.7), used only for verification, because
+//! clocks have already found the missing events.
 
 use crate::digest::{hash_of, mix};
 
-/// How many leaves a tree has.
+/// The number of leaves of a hash tree.
 pub const LEAVES: usize = 1_024;
-/// How many leaves a node has, and how many nodes the root.
+/// The number of leaves per inner node of a hash tree, and of inner nodes under the root.
 pub const FANOUT: usize = 32;
 
-/// The sums of a partition's keys.
+/// A Merkle tree of the digests of a partition's keys.
 ///
 /// ```
 /// use replica::HashTree;
@@ -35,31 +35,31 @@ impl Default for HashTree {
 }
 
 impl HashTree {
-    /// The tree of a partition without keys. 8 KiB.
+    /// Creates the tree of an empty partition. It takes 8 KiB.
     #[must_use]
     pub fn new() -> Self {
         Self { leaves: vec![0; LEAVES].into_boxed_slice() }
     }
 
-    /// The digest of a key's cells has changed; 0 is that of a key that has none. O(1).
+    /// Updates the digest of a key. A key without cells has the digest 0. O(1).
     pub fn replace(&mut self, key: &[u8], before: u64, after: u64) {
         let hash = hash_of(key);
         self.leaves[leaf_of_hash(hash)] ^= contribution(hash, before) ^ contribution(hash, after);
     }
 
-    /// The sum of all keys. O(leaves).
+    /// Returns the digest of all keys. O(leaves).
     #[must_use]
     pub fn root(&self) -> u64 {
         self.leaves.iter().fold(0, |sum, leaf| sum ^ leaf)
     }
 
-    /// The sums of the nodes below the root.
+    /// Returns the digests of the inner nodes.
     #[must_use]
     pub fn nodes(&self) -> Vec<u64> {
         self.leaves.chunks(FANOUT).map(|leaves| leaves.iter().fold(0, |sum, leaf| sum ^ leaf)).collect()
     }
 
-    /// The sums of the leaves below a node; none if there is no such node.
+    /// Returns the digests of an inner node's leaves, or an empty slice if there is no such node.
     #[must_use]
     pub fn leaves_of(&self, node: usize) -> &[u64] {
         self.leaves.chunks(FANOUT).nth(node).unwrap_or(&[])

@@ -1,4 +1,4 @@
-//! Who and where: nodes, their incarnations, partitions.
+//! Identifiers of nodes, clusters, incarnations and partitions.
 
 use std::fmt;
 
@@ -6,12 +6,12 @@ use causal::{ActorBytes, DecodeError, Reader};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-/// How many slots keys hash to (as in Redis Cluster).
+/// The number of hash slots, as in Redis Cluster.
 pub const SLOTS: u16 = 16_384;
-/// How many equal partitions the slots are divided into.
+/// The number of equal partitions into which the slots are divided.
 pub const PARTITIONS: u16 = 1_024;
 
-/// A node, for as long as its data directory lives.
+/// The id of a node. It lasts as long as the node's data directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct NodeId(pub Uuid);
 
@@ -21,12 +21,14 @@ impl fmt::Display for NodeId {
     }
 }
 
-/// A cluster: the id of the node that began it, or one made up where a node went on alone. Who has not joined yet has none.
+/// The id of a cluster: the id of its founding node, or a fresh one if a node split off alone. `None` before a node
+/// joins.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct ClusterId(pub Option<Uuid>);
 
 impl ClusterId {
-    /// May nodes of these two have to do with each other? One that has not joined yet may with any.
+    /// Returns whether nodes with these cluster ids may communicate. A node that has not joined may contact any
+    /// cluster.
     #[must_use]
     pub fn may_meet(self, other: Self) -> bool {
         self == other || self.0.is_none() || other.0.is_none()
@@ -42,29 +44,30 @@ impl fmt::Display for ClusterId {
     }
 }
 
-/// One run of a node. A node takes a greater one at every start, before its first write.
+/// The number of one process lifetime of a node. A node takes a greater one at every start, before its first write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Incarnation(pub u32);
 
 impl Incarnation {
-    /// The moment from which runs count seconds, in seconds since 1970: the first of 2026.
+    /// The epoch of incarnation numbers, in Unix seconds: the start of 2026.
     pub const FROM_S: u64 = 1_767_225_600;
 
-    /// No run of a node is ever as late: it leaves room for those after it.
+    /// An upper bound on valid incarnations, which leaves room for successors.
     pub(crate) const LAST: Self = Self(u32::MAX / 2);
 
-    /// The last run that may have begun by this moment.
+    /// The latest incarnation that can have started by this time.
     pub(crate) fn by(wall_ms: u64) -> Self {
         Self(u32::try_from((wall_ms / 1_000).saturating_sub(Self::FROM_S)).unwrap_or(u32::MAX))
     }
 
-    /// The one for a run that starts so many seconds after [`Self::FROM_S`]. It is greater than the one before, and no
-    /// less than the seconds, so that a data directory that is restored from a copy does not mint under a name already
-    /// used. Where the clock does not tell two copies of a directory apart, `chance` does: the step is some number up
-    /// to [`Self::STRIDE`].
+    /// Returns the incarnation for a start at `seconds` after [`Self::FROM_S`].
     ///
-    /// A clock that is decades ahead is not believed: others would refuse a run that leaves no room for those after it,
-    /// and the node would be shut out once its clock is right.
+    /// It is greater than `self` and at least `seconds`, so that a restored data directory does not reuse an
+    /// incarnation. If the clock is not ahead of `self`, `chance` picks a step of up to [`Self::STRIDE`] to separate
+    /// two copies of a directory.
+    ///
+    /// A clock that is decades ahead is ignored. Peers would reject an incarnation that leaves no room for successors,
+    /// and the node would stay locked out after its clock was corrected.
     #[must_use]
     pub fn next(self, seconds: u32, chance: u64) -> Self {
         let seconds = if seconds < Self::LAST.0 / 2 { seconds } else { 0 };
@@ -72,16 +75,16 @@ impl Incarnation {
         if seconds > self.0 { Self(seconds) } else { Self(self.0.saturating_add(1 + step as u32)) }
     }
 
-    /// How far apart two runs of which the clock does not say which is later are at most.
+    /// The maximum step between two incarnations when the clock does not order them.
     pub const STRIDE: u64 = 4_096;
 }
 
-/// The one who mints dots: a node in one of its incarnations. Nobody else ever mints under this name.
+/// The author of dots: one incarnation of one node. No other process mints dots as this actor.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Actor {
     /// The node.
     pub node: NodeId,
-    /// Its run.
+    /// Its incarnation.
     pub incarnation: Incarnation,
 }
 
@@ -91,7 +94,7 @@ impl fmt::Display for Actor {
     }
 }
 
-/// In tokens: 16 bytes of node, and the incarnation as a minimal varint.
+/// The token encoding: 16 bytes of node id, then the incarnation as a minimal varint.
 impl ActorBytes for Actor {
     fn write(&self, out: &mut Vec<u8>) {
         out.extend_from_slice(self.node.0.as_bytes());
@@ -120,13 +123,13 @@ impl ActorBytes for NodeId {
     }
 }
 
-/// A dot of this cluster.
+/// The unique id of an event: an actor and a counter.
 pub type Dot = causal::Dot<Actor>;
-/// What a live dot says.
+/// The timestamp and content stored under a live dot.
 pub type Entry = crdt::Entry<Actor>;
 /// The live dots of one cell.
 pub type Cell = crdt::reading::Cell<Actor>;
-/// What was seen of a counter run.
+/// The observed part of a counter run, which is a series of increments by one actor.
 pub type Seen = crdt::Seen<Actor>;
 
 /// One of the [`PARTITIONS`] equal slices of the key space.
@@ -138,34 +141,34 @@ impl TryFrom<u16> for PartitionId {
     type Error = String;
 
     fn try_from(number: u16) -> Result<Self, String> {
-        Self::new(number).ok_or_else(|| format!("there is no partition {number}, only {PARTITIONS}"))
+        Self::new(number).ok_or_else(|| format!("partition {number} is out of range 0..{PARTITIONS}"))
     }
 }
 
 impl PartitionId {
-    /// The partition of a slot.
+    /// Returns the partition of a slot.
     ///
     /// # Panics
     /// If `slot` is not below [`SLOTS`].
     #[must_use]
     pub fn of_slot(slot: u16) -> Self {
-        assert!(slot < SLOTS, "slot {slot} of {SLOTS}");
+        assert!(slot < SLOTS, "slot {slot} is out of range 0..{SLOTS}");
         Self(slot / (SLOTS / PARTITIONS))
     }
 
-    /// The partition with this number, if there is one.
+    /// Returns the partition with this number, if there is one.
     #[must_use]
     pub fn new(number: u16) -> Option<Self> {
         (number < PARTITIONS).then_some(Self(number))
     }
 
-    /// Its number, below [`PARTITIONS`].
+    /// Returns the partition's number, which is below [`PARTITIONS`].
     #[must_use]
     pub fn number(self) -> u16 {
         self.0
     }
 
-    /// Every partition, ascending.
+    /// Iterates over all partitions in ascending order.
     pub fn all() -> impl Iterator<Item = Self> {
         (0..PARTITIONS).map(Self)
     }

@@ -1,11 +1,12 @@
-//! Who owns what: the versioned member list, and the owners of each partition that follow from it.
+//! Ownership: the versioned member list, and the owners of each partition that follow from it.
 //!
-//! The list is itself a causal value: each entry is written by its own node only and carries a version, so lists merge
-//! entry by entry whatever way they travel. The *targets* of a partition are its owners in the layout that was
-//! committed last ([`Layouts`]), or as long as there is none, the `N` members with the greatest hash of (node,
-//! partition) (rendezvous hashing, Thaler and Ravishankar 1998). Of the members that say they are *filled* for it, `N`
-//! *serve* it, targets first and the others by that hash. So an old owner serves until the new one is filled, and drops
-//! out the moment it is, on every node that has heard.
+//! Each entry of the list is versioned and written only by its own node, so lists merge entry by entry in any order.
+//! The *targets* of a partition are its owners in the last committed layout ([`Layouts`]). Without a layout they are
+//! the `N` members with the greatest hash of (node, partition) (rendezvous hashing, Thaler and Ravishankar 1998).
+//!
+//! A member is *filled* for a partition when it holds a complete copy. `N` of the filled members *serve* the partition:
+//! targets first, then others by that hash. So an old owner serves until the new one has bootstrapped, and drops out of
+//! each node's view as soon as that node learns of it.
 
 mod decided;
 mod members;
@@ -21,39 +22,39 @@ pub(crate) use decided::{check, equal_shares, propose};
 use members::ranked;
 pub use members::{DEFAULT_REPLICAS, Member, Members, PartitionSet, Presence};
 
-/// The replicas of one partition, in the order of its preference list.
+/// The replicas of one partition, in preference order.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Replicas {
-    /// Those that answer and count: the preference list.
+    /// The replicas that serve requests and count towards quorums: the preference list.
     pub serving: Vec<NodeId>,
-    /// Those that are being filled, to serve later.
+    /// The replicas that are bootstrapping and will serve later.
     pub filling: Vec<NodeId>,
-    /// Those that held it before and have not said that they dropped it.
+    /// Previous owners that have not reported dropping the partition.
     pub former: Vec<NodeId>,
-    /// Those of whom a quorum is needed, by each layout that holds.
+    /// The quorum set of each current layout.
     by_layout: Vec<ByLayout>,
 }
 
-/// Whose quorums one layout asks for.
+/// The quorum set of one layout.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct ByLayout {
-    /// Those of [`Replicas::serving`] that it counts.
+    /// The members of [`Replicas::serving`] that count for this layout.
     quorum: Vec<NodeId>,
-    /// Those that it wants to serve.
+    /// The layout's target owners.
     targets: Vec<NodeId>,
-    /// How many copies there were whose disks are lost, and that are not made good yet: what a majority took may be
-    /// left on fewer.
+    /// The number of copies on lost disks that are not rebuilt yet. A write that a majority accepted may be left on
+    /// fewer nodes.
     lost: usize,
 }
 
 impl ByLayout {
-    /// How many owners there are or will be.
+    /// The current or target number of owners, whichever is greater.
     fn owners(&self) -> usize {
         self.quorum.len().max(self.targets.len())
     }
 
-    /// How many of them a write asks for that wants so many. A majority of fewer owners than there will be is none of
-    /// those.
+    /// The number of owners that a write needs. A majority of the current owners is raised to a majority of the target
+    /// owners.
     fn asked(&self, need: Need, majority: u8) -> usize {
         let asked = usize::from(need.nodes.max(need.owners));
         if asked == usize::from(majority) { asked.max(self.owners() / 2 + 1) } else { asked }
@@ -61,8 +62,8 @@ impl ByLayout {
 }
 
 impl Replicas {
-    /// Computes them, from the targets by each layout (and how many there should be), from those that are filled, each
-    /// in order, and from those that are to make good for a disk that is lost.
+    /// Computes the replicas from each layout's targets and replica count, the filled members in rank order, and the
+    /// members that are rebuilding a lost copy.
     fn new(layouts: &[(Vec<NodeId>, usize)], filled: &[NodeId], lost: &[NodeId]) -> Self {
         let of = |(targets, wanted): &(Vec<NodeId>, usize)| -> Vec<NodeId> {
             let targets_filled = targets.iter().filter(|node| filled.contains(node));
@@ -88,12 +89,12 @@ impl Replicas {
         Self { serving, filling, former, by_layout }
     }
 
-    /// All that get every write.
+    /// Iterates over the nodes that receive every write: serving and bootstrapping replicas.
     pub fn all(&self) -> impl Iterator<Item = NodeId> + '_ {
         self.serving.iter().chain(&self.filling).copied()
     }
 
-    /// Does this node get every write?
+    /// Returns whether this node receives every write.
     #[must_use]
     pub fn contains(&self, node: NodeId) -> bool {
         self.all().any(|replica| replica == node)
@@ -103,30 +104,30 @@ impl Replicas {
         self.by_layout.iter().map(|layout| &layout.quorum)
     }
 
-    /// How many serving replicas there are by one layout.
+    /// Returns the number of serving replicas per layout; the greatest, if there are sibling layouts.
     #[must_use]
     pub fn owners(&self) -> u8 {
         self.quorums().map(Vec::len).max().unwrap_or(0) as u8
     }
 
-    /// The least number of serving replicas that is more than half of them, by one layout.
+    /// Returns the size of a majority of [`Self::owners`].
     #[must_use]
     pub fn majority(&self) -> u8 {
         self.owners() / 2 + 1
     }
 
-    /// How many copies there are by one layout, with those that are lost and not made good yet.
+    /// The number of copies per layout, including lost ones that are not rebuilt yet.
     pub(crate) fn owners_with_lost(&self) -> u8 {
         self.by_layout.iter().map(|layout| layout.quorum.len() + layout.lost).max().unwrap_or(0) as u8
     }
 
-    /// How many a strict read asks for: of fewer than there were copies, the rest may all lack what a majority had
-    /// taken.
+    /// The majority for a strict read. It counts lost copies, because a smaller quorum could miss a write that a
+    /// majority accepted.
     pub(crate) fn majority_with_lost(&self) -> u8 {
         self.owners_with_lost() / 2 + 1
     }
 
-    /// Are these `needed` serving replicas, or all there are, by every layout that holds?
+    /// Returns whether `nodes` includes `needed` serving replicas, or all if there are fewer, in every current layout.
     #[must_use]
     pub fn reached(&self, nodes: &[NodeId], needed: u8) -> bool {
         let count = |quorum: &Vec<NodeId>| quorum.iter().filter(|node| nodes.contains(node)).count();
@@ -134,7 +135,7 @@ impl Replicas {
         !self.by_layout.is_empty() && self.quorums().all(is_enough)
     }
 
-    /// How a request stands of which these nodes have done their part, and at most `possible` will have.
+    /// The state of a request's quorum, given the nodes that have answered and those that are `possible`.
     pub(crate) fn verdict(&self, need: Need, receipt: &Receipt, possible: &[NodeId]) -> Verdict {
         let done = receipt.all();
         let on_disk = usize::from(need.on_disk);
@@ -144,7 +145,7 @@ impl Replicas {
             Verdict::Reached
         } else if self.is_enough(need, possible, possible)
             && possible.len() >= on_disk
-            // When all have said how they hold it, no more of them will have it on disk.
+            // Once all nodes have acknowledged, no further one will report the write on disk.
             && !possible.iter().all(|node| receipt.contains(*node))
         {
             Verdict::Open
@@ -153,8 +154,8 @@ impl Replicas {
         }
     }
 
-    /// How a write stands that these nodes hold, `also` being among those that are being filled, when `alive` answer
-    /// and `before` may take themselves for owners still.
+    /// The state of a write's quorum. `also` lists bootstrapping replicas that hold the write, `alive` the live nodes,
+    /// and `before` the previous owners that may still act as owners.
     pub(crate) fn verdict_of_write(
         &self,
         need: Need,
@@ -172,22 +173,21 @@ impl Replicas {
         match self.verdict(need, receipt, possible) {
             Verdict::Reached if by_then(&holds) => Verdict::Reached,
             Verdict::Hopeless => Verdict::Hopeless,
-            // Those before will say by and by what they are.
+            // Live previous owners will eventually report their status.
             _ if by_then(&is_told) || before.iter().any(|node| alive.contains(node)) => Verdict::Open,
             _ => Verdict::Hopeless,
         }
     }
 
-    /// While replicas move: do no more lack it, of all who serve, are being filled, or may take themselves for owners
-    /// still, than a read leaves out? Then no quorum misses it, whoever counts it, and by whatever picture.
-    /// (`tests/tests/all/models/moves.rs`)
+    /// Returns whether no read quorum can miss the write during a move, in any node's view. Of the serving,
+    /// bootstrapping and previous owners, no more may lack it than a read leaves out. (Model:
+    /// `tests/tests/all/models/moves.rs`.)
     fn is_missing_at_few(&self, need: Need, before: &BTreeSet<NodeId>, holds: &dyn Fn(&NodeId) -> bool) -> bool {
         let few = |layout: &ByLayout| self.lacking(layout, before, holds) <= self.left_out(layout, need);
         (self.filling.is_empty() && before.is_empty()) || self.by_layout.iter().all(few)
     }
 
-    /// Is it with as many of those who will serve as it asks for, and missing at no more of all in play than a read
-    /// leaves out, as far as they answer?
+    /// Returns whether enough target owners hold the write, and no more live replicas lack it than a read leaves out.
     fn is_with_those_to_come(&self, need: Need, alive: &BTreeSet<NodeId>, holds: &dyn Fn(&NodeId) -> bool) -> bool {
         let is_under_way = |layout: &&ByLayout| layout.targets.iter().any(|node| self.filling.contains(node));
         let holds_or_is_away = |node: &NodeId| holds(node) || !alive.contains(node);
@@ -199,23 +199,23 @@ impl Replicas {
         })
     }
 
-    /// How many lack a write of all who serve or will by a layout, and of those before.
+    /// The number of serving, target and previous owners that lack a write.
     fn lacking(&self, layout: &ByLayout, before: &BTreeSet<NodeId>, holds: &dyn Fn(&NodeId) -> bool) -> usize {
         let in_play: BTreeSet<&NodeId> = layout.quorum.iter().chain(&layout.targets).chain(before).collect();
         in_play.into_iter().filter(|node| !holds(node)).count()
     }
 
-    /// How many a read by as many owners leaves out.
+    /// The number of owners that a read with the same quorum leaves out.
     fn left_out(&self, layout: &ByLayout, need: Need) -> usize {
         layout.owners().saturating_sub(layout.asked(need, self.majority()))
     }
 
-    /// Are these enough by every layout that holds, given that no others than `possible` can do it?
+    /// Returns whether `nodes` is a quorum in every current layout, given that only `possible` can answer.
     fn is_enough(&self, need: Need, nodes: &[NodeId], possible: &[NodeId]) -> bool {
         let stand_ins = |of: &[NodeId]| of.iter().filter(|node| !self.serving.contains(node)).count();
         let by_layout = |ByLayout { quorum, lost, .. }: &ByLayout| {
             let owners = |of: &[NodeId]| quorum.iter().filter(|node| of.contains(node)).count();
-            // No more stand in than owners of this layout are away.
+            // Stand-ins count only up to the number of this layout's absent owners.
             let absent = quorum.len() - owners(possible);
             let wanted = usize::from(need.nodes).min(owners(possible) + stand_ins(possible).min(absent));
             owners(nodes) + stand_ins(nodes).min(absent) >= wanted
@@ -225,17 +225,17 @@ impl Replicas {
     }
 }
 
-/// One node's picture of the cluster: members, owners, and who answers. Advisory where it speaks of liveness.
+/// One node's view of the cluster: members, owners and liveness. Liveness is advisory.
 #[derive(Clone, Debug)]
 pub struct View {
-    /// Whose picture it is.
+    /// The node that has this view.
     pub me: NodeId,
-    /// The member list it follows from.
+    /// The member list from which the view is computed.
     pub members: Members,
-    /// Who answers, this node among them (unless it was removed).
+    /// The live nodes, including this one unless it was removed.
     pub alive: BTreeSet<NodeId>,
-    /// Tells decisions on who owns what apart: what a node says of what it holds counts only for those who live by the
-    /// same. (Who is filled by now is not part of it.)
+    /// A digest of the layouts and current members. A node's report of what it holds is valid only for nodes with the
+    /// same digest. Bootstrap progress does not affect it.
     pub placement: u64,
     replicas: Arc<[Arc<Replicas>]>,
 }
@@ -247,7 +247,7 @@ impl View {
         Self::with_replicas(me, members, alive, |_| None)
     }
 
-    /// The picture after this one: the owners are computed anew only of partitions for which something has changed.
+    /// Returns the next view. Owners are recomputed only for partitions that may have changed.
     #[must_use]
     pub fn followed_by(&self, members: Members, alive: BTreeSet<NodeId>) -> Self {
         let moved = members.moved_since(&self.members);
@@ -263,7 +263,7 @@ impl View {
     ) -> Self {
         let current: Vec<NodeId> = members.current().map(|(node, _)| *node).collect();
         let place = |partition| known(partition).unwrap_or_else(|| Arc::new(members.place(&current, partition)));
-        // Every request looks at its replicas, and few nodes have few orders: shared, they stay in the processor's cache.
+        // Every request reads its replicas, and few nodes give few distinct lists. Sharing keeps them in the CPU cache.
         let mut distinct: BTreeSet<Arc<Replicas>> = BTreeSet::new();
         let shared = |replicas: Arc<Replicas>| {
             distinct.get(&replicas).cloned().unwrap_or_else(|| {
@@ -277,31 +277,33 @@ impl View {
         Self { me, members, alive, placement, replicas }
     }
 
-    /// The same owners with another guess of who answers.
+    /// Returns a view with the same owners and another set of live nodes.
     #[must_use]
     pub fn with_alive(&self, alive: BTreeSet<NodeId>) -> Self {
         Self { alive, ..self.clone() }
     }
 
-    /// The replicas of a partition.
+    /// Returns the replicas of a partition.
     #[must_use]
     pub fn replicas(&self, partition: PartitionId) -> &Replicas {
         &self.replicas[usize::from(partition.number())]
     }
 
-    /// The one who coordinates writes: the first of the preference list that answers.
+    /// Returns the coordinator of a partition: the first live node of its preference list.
     #[must_use]
     pub fn coordinator(&self, partition: PartitionId) -> Option<NodeId> {
         self.replicas(partition).serving.iter().copied().find(|node| self.alive.contains(node))
     }
 
-    /// Where reads and writes go: to the first owner that answers, or else to the first node that stands in.
+    /// The destination of reads and writes: the first live owner, or else the first stand-in.
     pub(crate) fn asked_first(&self, partition: PartitionId) -> Option<NodeId> {
         self.coordinator(partition).or_else(|| self.stand_ins(partition).first().copied())
     }
 
-    /// Who stands in for the owners that do not answer: as many others that do. First those that are being filled, as
-    /// they get every write in any case, then the rest by their rank for the partition.
+    /// Returns one live stand-in for each unreachable owner, as far as there are nodes.
+    ///
+    /// Bootstrapping replicas come first, as they receive every write anyway. The rest follow by their rank for the
+    /// partition.
     #[must_use]
     pub fn stand_ins(&self, partition: PartitionId) -> Vec<NodeId> {
         let replicas = self.replicas(partition);
@@ -316,14 +318,14 @@ impl View {
         filling.chain(ranked(&others, partition)).take(absent).collect()
     }
 
-    /// Tells apart under what a word on a partition is given: [`placement`](Self::placement), and whether anybody
-    /// serves it in this picture. What a node had it may have handed over since it saw nobody.
+    /// Returns the digest that tags reports about a partition: [`placement`](Self::placement), altered if no node
+    /// serves the partition in this view. A node that saw no owner may have handed its data over since.
     #[must_use]
     pub fn placement_of(&self, partition: PartitionId) -> u64 {
         if self.replicas(partition).serving.is_empty() { mix(self.placement) } else { self.placement }
     }
 
-    /// What people call a node: [`Members::name`].
+    /// Returns a node's display name. See [`Members::name`].
     #[must_use]
     pub fn name(&self, node: NodeId) -> String {
         self.members.name(node)

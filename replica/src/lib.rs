@@ -1,11 +1,27 @@
-//! One node of a Dynamo cluster as pure state machines: no IO, no clock, no threads, no randomness of its own.
+//! The replication layer of a Dynamo-style cluster, as state machines without IO, clocks, threads or randomness.
 //!
-//! [`Core`] replicates data: it takes [`Event`]s (a client's request, a peer's message, a batch that reached the
-//! disk, a tick) and gives [`Action`]s (send, answer, write). [`Cluster`] keeps the member list and says who
-//! answers. A shell drives both: the server with sockets and disks, the simulator with one seed.
+//! [`Core`] replicates data. It takes [`Event`]s (a client request, a peer message, a completed flush, a tick) and
+//! returns [`Action`]s (send, answer, write). [`Cluster`] maintains the member list and tracks which nodes are alive. A
+//! driver, also called the shell, runs both: the server with sockets and disks, or the simulator (`replica::sim`,
+//! feature `world`) from one seed. To build a service on them, implement [`Application`] and [`Procedures`].
 //!
-//! A write's answer is released by the event that says its batch is flushed, and by the owners that hold it; no
-//! code that applies a write can answer it.
+//! # Data model
+//!
+//! The key space is divided into [`PARTITIONS`] partitions, each with its own owners and one causal clock. A key is a
+//! set of *cells*, each identified by a [`CellKind`] and a name ([`CellId`]): a string's value, a set member, a hash
+//! field, a sorted set member, a list element, a stream entry, the TTL, or an application's note.
+//!
+//! A cell holds entries under [`Dot`]s, the unique ids of the writes that made them. A write replaces the entries that
+//! it has seen, so concurrent writes remain as *siblings*. Replicas merge all kinds of cells in the same way, and
+//! [`crdt::rules`] interprets the entries on read.
+//!
+//! Cells are stored in name order. The name of a list element is its [`Position`], and score order comes from an index
+//! in memory. Reads hide expired entries until a write or a background sweep removes them.
+//!
+//! # Example
+//!
+//! A write is acknowledged only when its quorum holds it. With the default settings a node holds a write once the
+//! driver reports that its batch is flushed:
 //!
 //! ```
 //! use std::{collections::BTreeSet, sync::Arc};
@@ -106,7 +122,7 @@ pub use record::{CellState, KeyHash, NEVER};
 pub use residual::Residual;
 pub use store::{Batch, BatchSeq, MemoryStore, Store, Visit, merge_scan, prefix_end};
 
-// The names of the first release.
+// Aliases for renamed items.
 #[doc(hidden)]
 pub use crate::{
     AckLevel as Medium, Exposure as Tells, HEARTBEAT_MS as BEAT_MS, HintStats as Standing, ReadBudget as Scales,

@@ -1,4 +1,4 @@
-//! What replicas say to each other. One enum, versioned as a whole by the handshake of the shell.
+//! Messages between replica cores. The driver's handshake versions the enum as a whole.
 
 pub(crate) mod claims;
 
@@ -15,31 +15,31 @@ use crate::residual::Residual;
 
 pub(crate) use claims::{Horizon, LastEvent};
 
-/// A number by which a node finds what an answer belongs to.
+/// A correlation id that matches a reply to its request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Ticket(pub u64);
 
 impl Ticket {
-    /// Of what nobody waits to hear of.
+    /// The ticket of a message whose reply no node waits for.
     pub const NOBODY: Self = Self(0);
 }
 
-/// One event at one place: what it added, and everything its author had seen there.
+/// One event at one place: the entry that it adds, and everything that its author had seen there.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Change {
-    /// Where.
+    /// The cell, key or partition that the event affects.
     pub place: Place,
     /// The event.
     pub dot: Dot,
-    /// What its dot says from now on; nothing for a plain removal.
+    /// The entry stored under the dot; `None` for a plain removal.
     pub entry: Option<Entry>,
-    /// What it replaces. The whole of it travels: whoever has incorporated `dot` has removed all of this.
+    /// The dots that the event replaces. All are sent, so a replica that has incorporated `dot` has removed them all.
     pub seen: Context,
 }
 
 impl Change {
-    /// Could an honest node have made it? Runs of increments begin at a dot of their author, and a value's cell has no
-    /// name.
+    /// Returns whether the change is well-formed: a counter run begins at a dot of its author, and a value or TTL cell
+    /// has no name.
     pub(crate) fn is_sound(&self) -> bool {
         let names_value = matches!(&self.place, Place::Cell(_, id) if id.kind.is_single() && !id.name.is_empty());
         let is_minted = match &self.entry {
@@ -50,12 +50,12 @@ impl Change {
     }
 }
 
-/// Could this name an event?
+/// Returns whether the dot's counter is in range.
 fn is_event(dot: &Dot) -> bool {
     (1..=MAX_RUN_EVENTS).contains(&dot.counter)
 }
 
-/// Could this event say that? Runs of increments begin at a dot of their author.
+/// Returns whether the entry is valid for this dot. A counter run begins at a dot of its author.
 fn says_what_can_be(dot: &Dot, entry: &Entry) -> bool {
     let is_own_run = match &entry.content {
         Content::Tally(tally) => (1..=dot.counter).contains(&tally.run),
@@ -64,13 +64,13 @@ fn says_what_can_be(dot: &Dot, entry: &Entry) -> bool {
     is_event(dot) && is_own_run && have_seen_events(entry.content.seen())
 }
 
-/// Do these speak of events that there could be?
+/// Returns whether all these counter runs begin at valid dots.
 pub(crate) fn have_seen_events(seen: &[Seen]) -> bool {
     seen.iter().all(|seen| is_event(&seen.run))
 }
 
 impl Message {
-    /// Could an honest node have said it? What comes packed was looked at when it was unpacked.
+    /// Returns whether the message is well-formed. Packed payloads are validated when they are unpacked.
     pub(crate) fn is_sound(&self) -> bool {
         let of_request = |request: &Request| match &request.operation {
             Operation::Write(
@@ -97,12 +97,12 @@ impl Message {
         }
     }
 
-    /// Is somebody to be answered who has passed a request on?
+    /// Returns whether this is a forwarded request, which needs an answer.
     pub(crate) fn is_request(&self) -> bool {
         matches!(self, Message::Forward(..) | Message::ForwardRead(..) | Message::ForwardWrite(..))
     }
 
-    /// After how long nobody waits for what comes of it, if somebody does.
+    /// Returns the timeout of a forwarded request, if it has one.
     #[must_use]
     pub fn timeout_ms(&self) -> Option<u64> {
         match self {
@@ -113,7 +113,7 @@ impl Message {
         }
     }
 
-    /// The message after it has waited for so long: in the time that is left, if any is.
+    /// Subtracts queueing time from the request's timeout. Returns `None` if no time is left.
     #[must_use]
     pub fn after(mut self, waited_ms: u64) -> Option<Self> {
         if let Message::Forward(_, request) | Message::ForwardRead(_, request, _) | Message::ForwardWrite(_, request) =
@@ -127,21 +127,21 @@ impl Message {
     }
 }
 
-/// A cell as one replica has it.
+/// A cell's id and its state at one replica.
 pub type StatedCell = (CellId, CellState);
 
-/// A key as one replica has it; for as much of it as the message is about.
+/// One replica's state of a key, or of the part of it that a message concerns.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct KeyState {
     /// The key.
     pub key: ByteString,
-    /// What it has seen of the key as a whole, beyond its clock.
+    /// Dots beyond the replica's clock that were removed from the whole key.
     pub residual: Residual,
     /// The cells.
     pub cells: Vec<StatedCell>,
-    /// Are these all the cells it has, so that any other is known to be empty?
+    /// Whether these are all the replica's cells of the key, so that any other is known to be empty.
     pub whole: bool,
-    /// The events this brings, with their places.
+    /// The events that this state delivers, with their places.
     pub events: Vec<(Dot, Place)>,
 }
 
@@ -152,83 +152,83 @@ impl KeyState {
     }
 }
 
-/// Where a stream of a partition stands: the last key, and the last cell of it, that were sent.
+/// The position of a partition transfer: the last key and cell that were sent.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Cursor {
     /// The key.
     pub key: ByteString,
-    /// The last cell of it, if more of them follow.
+    /// The last cell sent, if more cells of the key follow.
     pub cell: Option<CellId>,
 }
 
-/// Between replica cores.
+/// A message between the cores of two nodes.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Message {
-    /// Please coordinate this.
+    /// Asks the receiver to coordinate a request.
     Forward(Ticket, Request),
-    /// What came of it.
+    /// The answer to a forwarded request.
     Forwarded(Ticket, PartitionId, Answer),
-    /// Events of one command: apply all or none, and say so when they are held there (at least).
+    /// The events of one command. The receiver applies them atomically, and acknowledges at this level or higher.
     Delta(Ticket, PartitionId, AckLevel, Vec<Change>),
-    /// The delta is applied, and held there.
+    /// Acknowledges a delta at this level.
     DeltaHeld(Ticket, PartitionId, AckLevel),
-    /// This node stands in for too much already.
+    /// Rejects a delta because the sender has reached its stand-in limit.
     DeltaRefused(Ticket, PartitionId),
-    /// What have you of this key? The digest is that of the asker's own.
+    /// Requests the receiver's state of a key. Carries the digest of the sender's own state.
     Fetch(Ticket, PartitionId, ByteString, Read, u64),
-    /// The same as you.
+    /// Answers a fetch: the digests match.
     FetchedSame(Ticket, PartitionId),
-    /// This, under this clock.
+    /// Answers a fetch with the sender's state and clock.
     FetchedState(Ticket, PartitionId, Box<KeyState>, Context),
-    /// Nothing that may count: this node is being filled, has nothing of it for an owner it stands in for, or cannot
-    /// say.
+    /// Answers a fetch without counting towards the quorum: the sender is bootstrapping, is a stand-in without data for
+    /// the key, or cannot tell.
     FetchedNothing(Ticket, PartitionId),
-    /// Where do you stand on this key?
+    /// Requests an [`OwnerReport`] on a key.
     Inspect(Ticket, PartitionId, ByteString),
-    /// Here.
+    /// Answers an inspection.
     Inspected(Ticket, PartitionId, Box<OwnerReport>),
-    /// What I have, durably.
+    /// The sender's durable clock.
     Clock(PartitionId, ClockNote, Context),
-    /// This actor has started again: what have you of it?
+    /// Announces that this actor's node has restarted, and asks which of its events the receiver has.
     Close(PartitionId, Actor),
-    /// This, durably; and I take nothing directly from it any more.
+    /// Answers a close with the events that are on disk. The sender accepts nothing directly from that actor any more.
     Closed(PartitionId, Actor, Context),
-    /// With the same clock: have we the same?
+    /// A step of a hash tree comparison between replicas with equal clocks.
     Verify(PartitionId, Box<Comparison>),
-    /// Send me what I miss.
+    /// Requests the events that this clock lacks.
     Pull(PartitionId, Context),
-    /// Some of it.
+    /// Answers a pull with some or all of the missing events.
     Missing(PartitionId, Box<MissingKeys>),
-    /// My log does not reach back that far (or too much is missing): have the partition streamed.
+    /// Answers a pull: the log does not reach back far enough, or too much is missing, so the partition must be
+    /// streamed.
     MustStream(PartitionId),
-    /// Stream on from here, or from the start.
+    /// Requests the next range of a partition, after the cursor or from the start.
     Stream(PartitionId, Option<Cursor>),
-    /// Everything between two cursors.
+    /// The contents of a partition between two cursors.
     Streamed(PartitionId, Box<StreamedRange>),
-    /// As [`Message::Forward`], of a read, by an owner: what it would answer itself has this digest. If the
-    /// coordinator's has the same, two owners have been asked already.
+    /// A read forwarded by an owner, with the digest of its own result. If the coordinator's digest matches, two owners
+    /// have been read already.
     ForwardRead(Ticket, Request, u64),
-    /// Where do you stand on this key, once all you have of the partition by now is on disk?
+    /// Requests an [`OwnerReport`] on a key, once all that the receiver now has of the partition is on disk.
     InspectStored(Ticket, PartitionId, ByteString),
-    /// As [`Message::DeltaHeld`], and by which decisions on who owns what the sender lives: see
-    /// [`View::placement`](crate::View::placement).
+    /// A [`Message::DeltaHeld`] with the sender's [`View::placement`](crate::View::placement).
     HeldUnder(Ticket, PartitionId, AckLevel, u64),
-    /// What one has that does not own the partition in its own picture, be it an owner in that of the asker: this, or
-    /// the same.
+    /// Answers a fetch at a node that is not an owner in its own view, though it may be in the requester's. `None`
+    /// means that the digests match.
     FetchedAside(Ticket, PartitionId, Option<Box<(KeyState, Context)>>),
-    /// What you want streamed cannot be read here: have it from another.
+    /// Reports that the sender cannot read the requested range. Another replica must stream it.
     Unreadable(PartitionId),
-    /// As [`Message::Forward`], of a write, by an owner: it counts itself who holds what comes of it.
+    /// A write forwarded by an owner, which counts the acknowledgements itself.
     ForwardWrite(Ticket, Request),
-    /// Events of the command that the receiver has passed on so, what the command did, and who holds it by now.
+    /// Answers a [`Message::ForwardWrite`] with the write's result, its holders so far, and its events.
     DeltaWritten(Ticket, PartitionId, AckLevel, Box<Written>, Vec<Change>),
-    /// As [`Message::Delta`], to be told to the node that counts.
+    /// A [`Message::Delta`] whose acknowledgement goes to the named node.
     DeltaFor(NodeId, Ticket, PartitionId, AckLevel, Vec<Change>),
-    /// As [`Message::Forwarded`], where not the sender has looked through the partition, but this owner in its place.
+    /// A [`Message::Forwarded`] for a partition that the named owner scanned in place of the sender.
     ForwardedBy(NodeId, Ticket, PartitionId, Answer),
-    /// Who may take themselves for owners of it, for all you know?
+    /// Asks which nodes may still act as owners of the partition.
     WhoMayOwn(PartitionId),
-    /// None but these, by the decisions that [`View::placement`](crate::View::placement) names.
+    /// Lists the only nodes that may still act as owners, under this [`View::placement`](crate::View::placement).
     MayOwn(PartitionId, u64, Vec<NodeId>),
 }
 
@@ -239,83 +239,83 @@ pub struct MissingKeys {
     pub keys: Vec<KeyState>,
     /// The sender's clock, read with them.
     pub clock: Context,
-    /// What the sender has seen in the whole partition beyond its clock.
+    /// Dots beyond the sender's clock that were removed from the whole partition.
     pub residual: Context,
-    /// Is there more to pull?
+    /// Whether there is more to pull.
     pub more: bool,
-    /// The clock the receiver asked with: what it has beyond that is no matter, but it must still have all of that.
+    /// The clock in the pull request. The receiver may have more by now, but must still have all of this.
     pub asked_with: Context,
 }
 
-/// A range of a partition in key order: cells of the receiver in it that are not listed are empty at the sender.
+/// A range of a partition in key order. Any cell in the range that is not listed is empty at the sender.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StreamedRange {
-    /// The end of the range before.
+    /// The end of the previous range.
     pub after: Option<Cursor>,
-    /// The end of this one; nothing if it reaches the end of the partition.
+    /// The end of this range; `None` at the end of the partition.
     pub upto: Option<Cursor>,
     /// The keys in it. `whole` has no meaning here.
     pub keys: Vec<KeyState>,
     /// The sender's clock, read with the range.
     pub clock: Context,
-    /// What the sender has seen in the whole partition beyond its clock.
+    /// Dots beyond the sender's clock that were removed from the whole partition.
     pub residual: Context,
     /// In the first range: everything the sender has removed beyond its clock, by key and cell.
     pub noted: Vec<(Place, Context)>,
 }
 
-/// A step of the comparison of two replicas by sums; without meaning unless both have this clock.
+/// A step of a hash tree comparison. It is valid only if both replicas have this clock.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Comparison {
     /// The sender's clock.
     pub clock: Context,
-    /// What it says.
+    /// The digests or states to compare.
     pub what: Compared,
 }
 
-/// What is compared: from the root of the tree down to keys.
+/// The payload of a hash tree comparison, from the root down to keys.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Compared {
-    /// My sum of everything is this.
+    /// The sender's root digest.
     Root(u64, Ticket),
-    /// So is mine.
+    /// The root digests match.
     Same(u64, Ticket),
-    /// Mine is another: these are my nodes.
+    /// The root digests differ. Carries the digests of the sender's inner nodes.
     Nodes(Vec<u64>, Ticket),
-    /// These nodes differ: these are their leaves here.
+    /// The inner nodes that differ, with the sender's leaf digests.
     Leaves(Vec<(u16, Vec<u64>)>),
-    /// These leaves differ: these are their keys here, with digests.
+    /// The leaves that differ, with the sender's keys and their digests.
     Digests(Vec<(u16, Vec<(ByteString, u64)>)>),
-    /// What have you of these keys?
+    /// Requests the states of these keys.
     Want(Vec<ByteString>),
-    /// This.
+    /// The sender's states of keys.
     States(Vec<KeyState>),
 }
 
-/// What goes with a clock.
+/// The sender's status, sent with its clock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClockNote {
-    /// Should the receiver tell its own in return?
+    /// Whether the receiver should reply with its own clock.
     pub ask: bool,
-    /// Does the sender count the receiver among the replicas, and so send it every delta from here on?
+    /// Whether the sender counts the receiver as a replica, and so sends it every delta from now on.
     pub counts_you: bool,
-    /// If the sender holds nothing of the partition: how many events it has minted there in this run. All of them are
-    /// at the owners.
+    /// The number of events that the sender minted in the partition in this incarnation, if it holds none of the
+    /// partition. The owners have all of them.
     pub retired: Option<u64>,
-    /// Which decisions on who owns what the sender lives by: see [`View::placement`](crate::View::placement).
+    /// The sender's [`View::placement`](crate::View::placement).
     pub placement: u64,
-    /// Does it serve the partition by them?
+    /// Whether the sender serves the partition under that placement.
     pub serves: bool,
 }
 
 impl Message {
-    /// Does it fill or repair a replica, so that nobody waits for it in particular?
+    /// Returns whether the message carries bootstrap or repair data, which no client waits for.
     #[must_use]
     pub fn is_bulk(&self) -> bool {
         matches!(self, Message::Missing(..) | Message::Streamed(..) | Message::Verify(..))
     }
 
-    /// Can it wait until nothing else does? It fills or repairs a replica, or asks for a whole range, or for many keys.
+    /// Returns whether the message has low priority: bootstrap and repair traffic, and map-reduce requests.
     #[must_use]
     pub fn can_wait(&self) -> bool {
         let is_sweep = |request: &Request| matches!(request.operation, Operation::Map { .. });
@@ -326,7 +326,7 @@ impl Message {
         }
     }
 
-    /// The partition the message is about: it is handled by the core that has it.
+    /// Returns the partition that the message concerns, which selects the core that handles it.
     #[must_use]
     pub fn partition(&self) -> PartitionId {
         match self {

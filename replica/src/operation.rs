@@ -1,7 +1,7 @@
-//! What can be asked of one key or partition, and what comes back.
+//! Requests on a key or a partition, and their answers.
 //!
-//! Operations speak of cells; which command of which protocol they serve is the shell's business. They travel
-//! between nodes when a node that does not own the partition forwards them.
+//! Operations act on cells; the driver maps its protocol's commands to them. They are sent between nodes when a request
+//! is forwarded to its coordinator.
 
 use crdt::{Decimal, reading};
 use serde::{Deserialize, Serialize};
@@ -22,35 +22,35 @@ pub struct Request {
     /// The key; empty where the operation is about the whole partition.
     #[serde(with = "serde_bytes")]
     pub key: Vec<u8>,
-    /// What to do.
+    /// The operation to execute.
     pub operation: Operation,
-    /// How many must take part.
+    /// The required quorum.
     pub quorum: Quorum,
-    /// After how long it fails; as the coordinator is set if not given.
+    /// The timeout; `None` uses the coordinator's setting.
     pub timeout_ms: Option<u32>,
-    /// What the asker has seen of the partition, if it keeps a session: a read or write is carried out by a node that
-    /// knows all of that, and answered with what the asker has seen then.
+    /// The session's clock for this partition, if the client has a session. A read or write is then executed by a node
+    /// that has all these events, and its answer carries the updated clock.
     pub session: Option<Box<Context>>,
-    /// What the asker makes of the answer. It is nothing to other nodes.
+    /// Whether the caller exposes the answer's dots. This is not sent to other nodes.
     #[serde(skip)]
     pub tells: Exposure,
 }
 
-/// What somebody who is answered passes on: what it says of dots and contexts as well, or values only.
+/// The part of an answer that the caller exposes: dots and contexts too, or only values.
 ///
-/// Whoever has seen an event may remove exactly that one. Of events that nobody has seen a partition need not keep
-/// apart those that say the same.
+/// A client that has seen a dot may later remove exactly that event. A partition need not distinguish events with equal
+/// content whose dots no client has seen.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Exposure {
-    /// Perhaps all of it.
+    /// Dots and contexts may be exposed.
     #[default]
     Events,
-    /// Values: neither a dot nor a context leaves it.
+    /// Only values are exposed.
     Values,
 }
 
 impl Request {
-    /// A request like most: as many take part as the partition's layout makes a majority, and there is no session.
+    /// Creates a request with a majority quorum and no session.
     #[must_use]
     pub fn new(partition: PartitionId, key: impl Into<Vec<u8>>, operation: Operation) -> Self {
         let (key, quorum) = (key.into(), Quorum::default());
@@ -58,64 +58,63 @@ impl Request {
     }
 }
 
-/// What to do.
+/// An operation on a key or a partition.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Operation {
-    /// Change the key.
+    /// Changes the key.
     Write(Write),
-    /// Look at the key.
+    /// Reads the key.
     Read(Read),
-    /// Where each owner stands on the key.
+    /// Reports each owner's state of the key.
     Explain,
-    /// A page of the partition's keys, from a hash on.
+    /// Lists a page of the partition's keys.
     Scan {
-        /// Where to go on.
+        /// The key hash to start from.
         from: KeyHash,
-        /// How many keys to look at, about.
+        /// The approximate number of keys to examine.
         count_keys: u32,
         /// Only keys with siblings or several types.
         conflicts_only: bool,
     },
-    /// How many keys the partition has.
+    /// Counts the partition's keys.
     Count,
-    /// What the node asked and the other replicas lack of each other, by their last words.
+    /// Reports how many events this node and each other replica lack of each other, by their last exchanged clocks.
     Entropy,
-    /// A page of the partition's keys, from a hash on, mapped and reduced where they are; for
-    /// [`Procedures`](crate::Procedures) to understand. See [`Sweep`](crate::Sweep).
+    /// Maps and reduces a page of the partition's keys with the application's [`Procedures`](crate::Procedures). See
+    /// [`Sweep`](crate::Sweep).
     Map {
-        /// What to do.
+        /// The job, in the application's encoding.
         job: ByteString,
-        /// Where to go on.
+        /// The key hash to start from.
         from: KeyHash,
-        /// How many keys to look at, about.
+        /// The approximate number of keys to examine.
         count_keys: u32,
     },
-    /// Where each owner stands on the key, by what it has on disk: each says so once all it knew when it was asked is
-    /// there.
+    /// Reports each owner's durable state of the key. An owner answers once all that it had when asked is on disk.
     ExplainStored,
-    /// What the partition's records take, at the owner that is asked.
+    /// Reports the stored size of the partition at the owner that is asked.
     Weigh,
 }
 
-/// What a client has seen of one cell: the dots of its values, and the counter runs among them.
+/// A client's causal context for one cell: the dots and counter runs that it has seen.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Observed {
     /// The dots.
     pub context: Context,
-    /// How far counter runs were seen.
+    /// The observed part of each counter run.
     pub seen: Vec<Seen>,
 }
 
 impl Observed {
-    /// What somebody has seen who has read all of this cell.
+    /// Returns the context of a client that has read the whole cell.
     #[must_use]
     pub fn of(cell: &CellState) -> Self {
         Self { context: cell.live.dots().copied().collect(), seen: reading::tallies(&cell.live).reset() }
     }
 }
 
-/// A change of one key. Each names what it replaces: what its coordinator sees there, or exactly what a client
-/// has seen.
+/// A write to one key. It replaces either the entries that its coordinator sees, or exactly those that a client has
+/// observed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Write {
     /// A plain string write: replaces everything seen of every kind of cell.
@@ -124,13 +123,13 @@ pub enum Write {
     Put(CellKind, Vec<(ByteString, ByteString)>),
     /// Writes the values as siblings of each other, replacing exactly what was observed.
     PutObserved(CellId, Vec<ByteString>, Box<Observed>),
-    /// The same, if nothing lives there that was not observed.
+    /// Like [`Write::PutObserved`], but fails if the cell has a live entry that was not observed.
     PutIfCurrent(CellId, Vec<ByteString>, Box<Observed>),
     /// Adds members.
     Add(Vec<ByteString>),
     /// Adds to the number in a cell.
     Increment(CellId, i64),
-    /// Removes what the coordinator sees of cells of one kind.
+    /// Removes the entries that the coordinator sees in these cells of one kind.
     Remove(CellKind, Vec<ByteString>),
     /// Removes exactly what was observed of a cell.
     RemoveObserved(CellId, Box<Observed>),
@@ -138,22 +137,21 @@ pub enum Write {
     RemoveKey,
     /// Removes what the coordinator sees in the partition.
     Clear,
-    /// Carries out a command of the application's own where the partition is coordinated; for
-    /// [`Procedures`](crate::Procedures) to understand.
+    /// Executes one of the application's [`Procedures`](crate::Procedures) on the coordinator.
     Call(ByteString),
-    /// Adds to the number in a cell, which may be any finite number.
+    /// Adds to the number in a cell. Both may be any finite number.
     IncrementBy(CellId, Decimal),
 }
 
 impl Write {
-    /// Does it leave the same if it is done twice?
+    /// Returns whether the write is idempotent, and so safe to retry.
     #[must_use]
     pub fn may_be_repeated(&self) -> bool {
         use Write::{Add, Put, Remove, RemoveKey, RemoveObserved, Set};
         matches!(self, Set(_) | Put(..) | Add(_) | Remove(..) | RemoveObserved(..) | RemoveKey)
     }
 
-    /// How long its values and the names of its members and fields are, together.
+    /// The total length of the write's values, members and field names.
     pub(crate) fn size_bytes(&self) -> usize {
         match self {
             Self::Set(bytes) | Self::Call(ByteString(bytes)) => bytes.len(),
@@ -166,7 +164,7 @@ impl Write {
     }
 }
 
-/// Bytes that travel as bytes.
+/// A byte vector that serializes as a byte string instead of a sequence.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct ByteString(#[serde(with = "serde_bytes")] pub Vec<u8>);
@@ -177,62 +175,62 @@ impl<T: Into<Vec<u8>>> From<T> for ByteString {
     }
 }
 
-/// What of a key to look at.
+/// The part of a key to read.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Read {
     /// Some of its cells.
     Cells(Vec<CellId>),
     /// All of its cells of all kinds.
     All,
-    /// Only what stands once per key.
+    /// Only the key's summary: its type, counts and expiry time.
     Summary,
-    /// The present cells of one kind at these places of their order, both included; negative ones count from the end.
+    /// The present cells of one kind in an inclusive range of indexes. Negative indexes count from the end.
     Slice {
         /// The kind.
         kind: CellKind,
-        /// The first place.
+        /// The first index.
         from: i64,
-        /// The last place.
+        /// The last index.
         to: i64,
     },
-    /// Present cells of one kind behind a name, in their order.
+    /// The first present cells of one kind after a name, in order.
     After {
         /// The kind.
         kind: CellKind,
-        /// Behind which name; from the first on if not given.
+        /// The exclusive lower bound; `None` starts at the first cell.
         name: Option<ByteString>,
-        /// How many, at most.
+        /// The maximum number of cells.
         count: u32,
     },
-    /// The last present cells of one kind before a name, in their order.
+    /// The last present cells of one kind before a name, in order.
     Before {
         /// The kind.
         kind: CellKind,
-        /// Before which name; up to the last if not given.
+        /// The exclusive upper bound; `None` ends at the last cell.
         name: Option<ByteString>,
-        /// How many, at most.
+        /// The maximum number of cells.
         count: u32,
     },
-    /// The first present cells of one kind of a range of names, in their order. (Owners of the release before are not
-    /// asked.)
+    /// The first present cells of one kind in a range of names, in order. Owners without
+    /// [`Capabilities::RANGES`](crate::Capabilities::RANGES) are not asked.
     Within {
         /// The kind.
         kind: CellKind,
-        /// The least name; from the first on if not given.
+        /// The inclusive lower bound; `None` starts at the first cell.
         from: Option<ByteString>,
-        /// Below which name; up to the last if not given.
+        /// The exclusive upper bound; `None` ends at the last cell.
         below: Option<ByteString>,
-        /// How many, at most.
+        /// The maximum number of cells.
         count: u32,
     },
-    /// What the application says of it, where it is coordinated ([`Procedures::look`](crate::Procedures::look)), beside
-    /// what stands once per key. Other owners are asked whether they have the same of the whole key. (A coordinator of
-    /// the release before is not asked.)
+    /// The key's summary, and the result of a read-only procedure ([`Procedures::look`](crate::Procedures::look)) on
+    /// the coordinator. Other owners compare the whole key. A coordinator without
+    /// [`Capabilities::LOOKS`](crate::Capabilities::LOOKS) is not asked.
     Call(ByteString),
 }
 
 impl Read {
-    /// The first cells of one kind whose names begin with `prefix`, at most `count`. O(count log cells).
+    /// Creates a read of the first `count` cells of one kind whose names begin with `prefix`. O(count log cells).
     ///
     /// ```
     /// use replica::{CellKind, Read};
@@ -251,7 +249,7 @@ impl Read {
         Self::Within { kind, from: Some(prefix.into()), below, count }
     }
 
-    /// What other owners are asked for.
+    /// The read to send to other owners.
     pub(crate) fn of_others(&self) -> Self {
         match self {
             Read::Call(_) => Read::All,
@@ -259,8 +257,8 @@ impl Read {
         }
     }
 
-    /// Of all that a key has, keeps what was asked for. (Other owners are asked for all of a key of which they have
-    /// something else, whatever part of it is read.)
+    /// Reduces a whole key to the requested part. An owner whose state differs is asked for the whole key, whichever
+    /// part is read.
     pub(crate) fn pick(&self, mut found: Found) -> Found {
         let (kind, places) = match self {
             Read::All => return found,
@@ -307,7 +305,7 @@ impl Read {
     }
 }
 
-/// The places from one to another, both included, as far as there are any.
+/// Converts an inclusive range of indexes, negative from the end, to a range within `count`.
 pub(crate) fn places(count: u64, from: i64, to: i64) -> std::ops::Range<u64> {
     let place = |at: i64| if at < 0 { count.checked_sub(at.unsigned_abs()) } else { Some(at.unsigned_abs()) };
     let from = place(from).unwrap_or(0);
@@ -315,79 +313,80 @@ pub(crate) fn places(count: u64, from: i64, to: i64) -> std::ops::Range<u64> {
     from..to.max(from)
 }
 
-/// What comes back.
+/// The answer to a [`Request`].
 ///
-/// What looks at a whole partition is answered by one owner, whom its [`Receipt`] names. That one does not travel: the
-/// node that has asked knows who has answered.
+/// An operation on a whole partition is answered by one owner, which its [`Receipt`] names. That receipt is not
+/// serialized, since the requesting node knows which node answered.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Answer {
-    /// To a write.
+    /// The result of a write.
     Written(Written),
-    /// To a read.
+    /// The result of a read.
     Found(Found),
-    /// To [`Operation::Explain`] and [`Operation::ExplainStored`]: a report per owner, in the order of the preference
-    /// list, and then of those that stand in for owners.
+    /// The result of [`Operation::Explain`] or [`Operation::ExplainStored`]: a report per owner in preference order,
+    /// then one per stand-in.
     Explained(Vec<(NodeId, Part, Option<OwnerReport>)>),
-    /// To [`Operation::Scan`]: keys with their types, and where to go on, if anywhere.
+    /// The result of [`Operation::Scan`]: keys with their types, and the start of the next page, if any.
     Page(Vec<(ByteString, CellKind)>, Option<KeyHash>, #[serde(skip)] Receipt),
-    /// To [`Operation::Count`].
+    /// The result of [`Operation::Count`].
     Count(u64, #[serde(skip)] Receipt),
-    /// To [`Operation::Entropy`].
+    /// The result of [`Operation::Entropy`].
     Entropy(Vec<PeerEntropy>),
-    /// It could not be done.
+    /// The request failed.
     Failed(Failure),
-    /// To [`Operation::Map`]: what the keys of the page come to, by name, and where to go on, if anywhere.
+    /// The result of [`Operation::Map`]: the page's reduced values by name, and the start of the next page, if any.
     Mapped(Vec<(ByteString, ByteString)>, Option<KeyHash>, #[serde(skip)] Receipt),
-    /// To [`Operation::Weigh`]: keys and cells as they are stored, in bytes; nothing if no scrub has read all of them
-    /// yet in this run of the node.
+    /// The result of [`Operation::Weigh`]: the stored size of keys and cells in bytes. `None` until a scrub has read
+    /// them all in this incarnation.
     Weighed(Option<u64>),
-    /// Between nodes, to [`Read::Call`]: what was found, and what the application said of it.
+    /// The wire form of the result of [`Read::Call`]: the summary and the procedure's reply.
     Said(Box<Found>, ByteString),
 }
 
-/// What a write did.
+/// The result of a write.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Written {
-    /// How many cells (for [`Write::RemoveKey`] and [`Write::Clear`]: keys) came to be or ceased to be.
+    /// The number of cells created or removed; of keys, for [`Write::RemoveKey`] and [`Write::Clear`].
     pub changed: u64,
     /// The new number, after [`Write::Increment`].
     pub number: Option<i64>,
-    /// The dots of this write, and nothing its author has not read.
+    /// The dots of this write. They include nothing that its author has not read.
     pub own: Observed,
-    /// How many siblings the written cell has now.
+    /// The number of siblings that the written cell has now.
     pub siblings: u64,
-    /// What the application said, after [`Write::Call`].
+    /// The procedure's reply, after [`Write::Call`].
     pub said: ByteString,
-    /// Who holds it.
+    /// The nodes that hold the write.
     pub receipt: Receipt,
-    /// What its author has seen of the partition now, if it keeps a session.
+    /// The session's updated clock for the partition, if the request had a session.
     pub seen: Option<Box<Context>>,
 }
 
-/// What a read found, merged over the owners that answered.
+/// The result of a read, merged from the owners that answered.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Found {
     /// The type the key shows.
     pub kind: Option<CellKind>,
-    /// How many kinds of cells it has; more than one is a conflict of types.
+    /// The number of cell kinds in the key. More than one is a type conflict.
     pub kinds_present: u8,
-    /// How many cells of each kind are present.
+    /// The number of present cells of each kind.
     pub counts: Counts,
-    /// When the key expires, in milliseconds since 1970; of a string with siblings, when the winner does.
+    /// The key's expiry time in Unix milliseconds. For a string with siblings it is the winner's.
     pub deadline_ms: Option<u64>,
-    /// The cells that were asked for and have anything; the deadline's among them.
+    /// The requested cells that are not empty, including the TTL cell.
     pub cells: Vec<(CellId, CellState)>,
-    /// Who was asked and had an answer.
+    /// The nodes that answered.
     pub receipt: Receipt,
-    /// What the asker has seen of the partition now, if it keeps a session.
+    /// The session's updated clock for the partition, if the request had a session.
     pub seen: Option<Box<Context>>,
-    /// What the application said, to [`Read::Call`]. It travels as [`Answer::Said`].
+    /// The procedure's reply, after [`Read::Call`]. It is sent as [`Answer::Said`].
     #[serde(skip)]
     pub said: ByteString,
 }
 
 impl Answer {
-    /// The size of its names and values, as [`Settings::request_bytes`](crate::Settings::request_bytes) counts them.
+    /// Returns the size of the names and values, as [`Settings::request_bytes`](crate::Settings::request_bytes) counts
+    /// it.
     #[must_use]
     pub fn size_bytes(&self) -> usize {
         let of_found = |found: &Found| {
@@ -403,7 +402,7 @@ impl Answer {
         }
     }
 
-    /// Who has looked through the partition, if this is an answer of that kind.
+    /// Returns the receipt of an answer that covers a whole partition, or `None` for other answers.
     #[must_use]
     pub fn covered_by(&self) -> Option<&Receipt> {
         match self {
@@ -412,7 +411,7 @@ impl Answer {
         }
     }
 
-    /// As it travels to another node.
+    /// Converts the answer to its wire form.
     pub(crate) fn into_sent(self) -> Self {
         match self {
             Answer::Found(mut found) if !found.said.0.is_empty() => {
@@ -423,7 +422,7 @@ impl Answer {
         }
     }
 
-    /// As it was before it travelled from this node.
+    /// Restores an answer from the wire form that node `from` sent.
     pub(crate) fn received(self, from: NodeId) -> Self {
         match self {
             Answer::Page(keys, next, _) => Answer::Page(keys, next, Receipt::read_by(from)),
@@ -436,116 +435,116 @@ impl Answer {
 }
 
 impl Found {
-    /// Every type that the key has, the one that it shows first.
+    /// Iterates over the key's types, starting with the one that it shows.
     pub fn kinds(&self) -> impl Iterator<Item = CellKind> + '_ {
         let is_hidden = |kind: &CellKind| self.counts.of(*kind) > 0 && self.kind != Some(*kind);
         self.kind.into_iter().chain(CellKind::COLLECTIONS.into_iter().filter(is_hidden))
     }
 
-    /// The state of a cell.
+    /// Returns the state of a cell.
     #[must_use]
     pub fn cell(&self, id: &CellId) -> Option<&CellState> {
         self.cells.iter().find(|(cell, _)| cell == id).map(|(_, state)| state)
     }
 
-    /// The present cells of a kind, in the order of their names.
+    /// Iterates over the present cells of a kind, in name order.
     pub fn of(&self, kind: CellKind) -> impl Iterator<Item = (&[u8], &CellState)> {
         let of_kind = self.cells.iter().filter(move |(id, state)| id.kind == kind && reading::is_present(&state.live));
         of_kind.map(|(id, state)| (id.name.as_slice(), state))
     }
 }
 
-/// How one owner stands on a key.
+/// One owner's state of a key, for diagnostics.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OwnerReport {
     /// Its partition's clock.
     pub clock: Context,
     /// Live dots of the key, by cell.
     pub cells: Vec<(CellId, Vec<Dot>)>,
-    /// How many cells it has in all (the list above may be cut).
+    /// The total number of cells. The list in `cells` may be truncated.
     pub cells_total: u64,
     /// Bytes of causal metadata stored for the key: dots, residuals, log.
     pub metadata_bytes: u64,
     /// Log entries of the partition that wait for some owner.
     pub log_entries: u64,
-    /// Is it being filled, and so not counted in reads?
+    /// Whether the node is bootstrapping, and so does not count in reads.
     pub filling: bool,
 }
 
-/// How far another node's replica of a partition is from this one's, in events.
+/// The divergence between this node's replica of a partition and another node's, in events.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PeerEntropy {
     /// The other node.
     pub node: NodeId,
-    /// Events that are here and, by its last word, not there. Of one that answers only those that have been here for
-    /// some seconds: of later ones its word cannot be expected yet.
+    /// The number of events that are here and not in the other node's last reported clock. For a live node, events of
+    /// the last few seconds are left out, since it cannot have reported them yet.
     pub missing_there: u64,
-    /// Events that are there and not here.
+    /// The number of events that the other node has and this one lacks.
     pub missing_here: u64,
 }
 
-/// Why something could not be done.
+/// The reason why a request failed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Failure {
     /// The key holds another type.
     WrongType,
-    /// Something lives there that the writer has not seen, and it asked not to write then.
+    /// A conditional write found a live entry that the writer has not seen.
     NotCurrent,
-    /// The value is no integer.
+    /// The value is not an integer.
     NotAnInteger,
     /// The result would not fit.
     Overflow,
     /// Too few owners answered in time.
     NoQuorum {
-        /// How many were needed.
+        /// The number of nodes needed.
         needed: u8,
-        /// Those that answered.
+        /// The nodes that answered.
         answered: Vec<NodeId>,
-        /// Those that did not.
+        /// The nodes that did not answer.
         silent: Vec<NodeId>,
-        /// May the write take effect all the same?
+        /// Whether the write may still take effect.
         may_take_effect: bool,
     },
-    /// More owners were asked for than the partition has.
+    /// The quorum needs more owners than the partition has.
     TooManyOwners {
-        /// How many it has.
+        /// The number of owners.
         owners: u8,
     },
-    /// The node keeps as much for absent owners as it may.
+    /// The node has reached its limit of data held for absent owners.
     StandInFull {
-        /// How much that is.
+        /// The limit.
         limit_bytes: u64,
     },
-    /// The node asked does not own the partition (the layout is changing): ask again.
+    /// The node does not own the partition, because the layout is changing. Retry the request.
     NotAnOwner,
-    /// Nobody who answers has all that the asker has seen.
+    /// No reachable node has all the events that the session has seen.
     Behind {
-        /// How many events of it are not where the request was coordinated.
+        /// The number of those events that the coordinator lacks.
         missing: u64,
     },
-    /// The siblings of the cell would be too large together to travel between nodes.
+    /// The cell's siblings together would be too large to send between nodes.
     TooLarge {
-        /// How large they may be.
+        /// The limit on their total size.
         limit_bytes: u64,
     },
-    /// The write is about more than one key and cannot be part of another.
+    /// The write affects more than one key, so it cannot be part of another write.
     NotOfOneKey,
-    /// The application did not understand what it was called with.
+    /// The application could not decode the call.
     NotUnderstood,
     /// The node's store failed.
     Store(StoreError),
-    /// The application tried to write where it may only look.
+    /// A read-only procedure tried to write.
     LooksOnly,
-    /// A request or a sweep needs more memory than it may take.
+    /// A request or a map-reduce query exceeds its memory limit.
     TooMuch {
-        /// How much that is.
+        /// The limit.
         limit_bytes: u64,
     },
-    /// The application failed, and says why.
+    /// The application failed with this message.
     Application(ByteString),
-    /// So much waits for the disk of the node asked that it takes no more now.
+    /// The node's disk backlog is too large to accept more writes now.
     Busy {
-        /// How much waits.
+        /// The size of the backlog.
         backlog_bytes: u64,
     },
 }
@@ -556,9 +555,9 @@ impl From<StoreError> for Failure {
     }
 }
 
-/// A client's request, as the shell knows it.
+/// The driver's id for a client request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct RequestId(pub u64);
 
-/// What a cell is charged beside its name and values.
+/// The overhead charged per cell, in addition to its name and values.
 pub(crate) const CELL_BYTES: usize = 32;

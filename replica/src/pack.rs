@@ -1,18 +1,20 @@
-//! Contexts, cells and keys as few bytes, in which actors are numbers. Two tables say who a number is: on disk each
-//! partition keeps one ([`Names`]), on the wire each message brings its own ([`message`](crate::pack::message)).
+//! A compact encoding of contexts, cells and keys, in which actors are numbers.
+//!
+//! An actor table ([`Names`]) resolves the numbers. On disk each partition has one, and on the wire each
+//! [`message`](crate::pack::message) carries its own.
 //!
 //! ```text
 //! number    = LEB128                      signed = LEB128 of the zigzag form
 //! dot       = actor number, counter signed, as the difference from the counter before
-//! context   = stretches number, per stretch of a node: actor number and counter number of the first event, length - 1 number
+//! context   = intervals number, per interval: actor number and counter number of the first event, length - 1 number
 //! cell      = head:1 [dots number] [residual context], per dot: dot, at signed (difference), content
 //! head      = bit 0: there is a residual; bits 1-2: 0, 1, 2 live dots, or 3: their number follows
-//! content   = tag:1 (bits 0-1: value, member, tally, reset; bit 2: it has seen runs; bit 3: sums have digits behind the point)
-//!             [bytes] [tally] [runs]
-//! sum       = whole signed, and if bit 3 is set, units of the seventeenth place behind the point signed
+//! content   = tag:1 [bytes] [tally] [runs]
+//! tag       = bits 0-1: value, member, tally, reset; bit 2: it has seen counter runs; bit 3: sums have fractions
+//! sum       = whole signed, and if bit 3 is set, the fraction in units of 10^-17 signed
 //! ```
-//! Counters and clock readings are told as differences from those before in the same record or message: the first
-//! counter from 0, the first reading from the start of 2025.
+//! Counters and timestamps are encoded as differences from the previous ones in the same record or message. The first
+//! counter is relative to 0, and the first timestamp to the start of 2025.
 
 pub(crate) mod key;
 pub(crate) mod message;
@@ -31,26 +33,26 @@ use crate::residual::Residual;
 /// The first moment of 2025, as a hybrid clock reading.
 const EPOCH: u64 = 1_735_689_600_000 << 16;
 
-/// Actors and their numbers.
+/// An actor table: actors and their numbers.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Names {
     actors: SmallVec<[Actor; NEWEST]>,
     numbers: BTreeMap<Actor, u64>,
-    /// How many of them the disk knows.
+    /// The number of actors that are already on disk.
     kept: usize,
 }
 
-/// Most of what is written is by one of so many actors that were introduced last.
+/// The number of most recently added actors to search first. They author most writes.
 const NEWEST: usize = 3;
 
 impl Names {
-    /// Those that were read from somewhere, in the order of their numbers.
+    /// Creates a table from stored or received actors, in the order of their numbers.
     pub(crate) fn known(actors: Vec<Actor>) -> Self {
         let numbers = actors.iter().copied().zip(0..).collect();
         Self { kept: actors.len(), actors: actors.into(), numbers }
     }
 
-    /// Are these fewer actors than were introduced?
+    /// Returns whether an actor occurred twice among the `introduced` ones.
     fn is_ambiguous(&self, introduced: usize) -> bool {
         self.numbers.len() != introduced
     }
@@ -72,10 +74,10 @@ impl Names {
 
     fn actor(&self, number: u64) -> Result<Actor, StoreError> {
         let known = usize::try_from(number).ok().and_then(|number| self.actors.get(number));
-        known.copied().ok_or_else(|| damaged("it names an actor nobody has introduced"))
+        known.copied().ok_or_else(|| damaged("unknown actor number"))
     }
 
-    /// Those the disk does not know, with their numbers; from now on it does.
+    /// Returns the actors that are not on disk yet, with their numbers, and marks them as stored.
     pub(crate) fn take_fresh(&mut self) -> impl Iterator<Item = (u32, Actor)> + '_ {
         let first = std::mem::replace(&mut self.kept, self.actors.len());
         self.actors[first..].iter().enumerate().map(move |(at, actor)| ((first + at) as u32, *actor))
@@ -83,10 +85,10 @@ impl Names {
 }
 
 fn damaged(why: &str) -> StoreError {
-    StoreError(format!("packed bytes do not decode: {why}"))
+    StoreError(format!("cannot decode packed data: {why}"))
 }
 
-/// Have the sums that a dot speaks of digits behind the point? Few have.
+/// Whether an entry's counter totals have a fractional part, which is rare.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Sums {
     Whole,
@@ -233,13 +235,13 @@ impl<'b> Unpacker<'b> {
         Self { rest: bytes, names, counter: 0, at: EPOCH }
     }
 
-    /// Nothing may be left.
+    /// Fails if any bytes are left.
     pub(crate) fn end(self) -> Result<(), StoreError> {
-        if self.rest.is_empty() { Ok(()) } else { Err(damaged("something follows")) }
+        if self.rest.is_empty() { Ok(()) } else { Err(damaged("trailing bytes")) }
     }
 
     pub(crate) fn byte(&mut self) -> Result<u8, StoreError> {
-        let (first, rest) = self.rest.split_first().ok_or_else(|| damaged("they end early"))?;
+        let (first, rest) = self.rest.split_first().ok_or_else(|| damaged("unexpected end of data"))?;
         self.rest = rest;
         Ok(*first)
     }
@@ -264,11 +266,11 @@ impl<'b> Unpacker<'b> {
         Ok((number >> 1) as i64 ^ -((number & 1) as i64))
     }
 
-    /// How many things follow, each of them at least one byte.
+    /// Reads a count of items, each of which takes at least one byte.
     pub(crate) fn count(&mut self) -> Result<usize, StoreError> {
         let count = self.number()?;
         let count = usize::try_from(count).ok().filter(|count| *count <= self.rest.len());
-        count.ok_or_else(|| damaged("it counts more than follows"))
+        count.ok_or_else(|| damaged("a count exceeds the remaining bytes"))
     }
 
     pub(crate) fn bytes(&mut self) -> Result<Vec<u8>, StoreError> {
@@ -290,14 +292,14 @@ impl<'b> Unpacker<'b> {
     }
 
     pub(crate) fn context(&mut self) -> Result<Context, StoreError> {
-        // In one order and one form only, so that each part is added at the end.
+        // Only the canonical, sorted form is accepted, so that each interval is appended at the end.
         let (mut context, mut before): (_, Option<(NodeId, u64)>) = (Context::new(), None);
         for _ in 0..self.count()? {
             let number = self.number()?;
             let first = Dot { actor: self.names.actor(number)?, counter: self.number()? };
             let run = context::stretch_from(&first, self.number()?);
-            let run = run.ok_or_else(|| damaged("a stretch is out of range"))?;
-            // With a gap between those of one node.
+            let run = run.ok_or_else(|| damaged("an interval is out of range"))?;
+            // Intervals of one node must have a gap between them.
             if before.is_some_and(|before| before >= (first.actor.node, run.first - 1)) {
                 return Err(damaged("a context is not in order"));
             }
@@ -319,7 +321,7 @@ impl<'b> Unpacker<'b> {
     fn sum(&mut self, sums: Sums) -> Result<Decimal, StoreError> {
         let whole = self.signed()?;
         let part = if sums == Sums::Broken { self.signed()? } else { 0 };
-        Decimal::from_parts(whole, part).ok_or_else(|| damaged("a sum is none"))
+        Decimal::from_parts(whole, part).ok_or_else(|| damaged("invalid counter total"))
     }
 
     fn entry(&mut self) -> Result<Entry, StoreError> {
@@ -329,7 +331,7 @@ impl<'b> Unpacker<'b> {
         let (has_seen, sums) = match tag {
             0..=7 => (tag & 4 != 0, Sums::Whole),
             8..=15 => (tag & 4 != 0, Sums::Broken),
-            _ => return Err(damaged("a dot says nothing known")),
+            _ => return Err(damaged("invalid entry tag")),
         };
         let bytes = if tag & 3 == 0 { self.bytes()? } else { Vec::new() };
         let tally = match tag & 3 {
@@ -337,7 +339,7 @@ impl<'b> Unpacker<'b> {
                 let run = self.number()?;
                 // The run of the dot that was just read.
                 if !(1..=self.counter).contains(&run) {
-                    return Err(damaged("a run of increments begins after its last dot"));
+                    return Err(damaged("a counter run begins after its last dot"));
                 }
                 Some(Tally { run, total: self.sum(sums)?, reset: self.mark(sums)? })
             }
@@ -349,10 +351,10 @@ impl<'b> Unpacker<'b> {
             (1, _) if !has_seen => Content::Member,
             (2, Some(tally)) if !has_seen => Content::Tally(tally),
             (3, _) => Content::Reset { seen },
-            _ => return Err(damaged("a dot says nothing known")),
+            _ => return Err(damaged("invalid entry tag")),
         };
         if sums != Sums::of(&content) {
-            return Err(damaged("sums without digits behind the point are said to have some"));
+            return Err(damaged("whole counter totals are marked as fractional"));
         }
         Ok(Entry { at, content })
     }
@@ -362,7 +364,7 @@ impl<'b> Unpacker<'b> {
         let dots = match head >> 1 {
             few @ 0..=2 => usize::from(few),
             3 => self.count()?,
-            _ => return Err(damaged("a cell begins with nothing known")),
+            _ => return Err(damaged("invalid cell header")),
         };
         let residual = if head & 1 == 1 { self.context()?.into() } else { Residual::default() };
         let (mut live, mut before) = (Cell::new(), None);

@@ -1,18 +1,18 @@
-//! Which nodes own which partition: planned from what each node can bear and where it stands, moving as little as
-//! possible.
+//! Plans the owners of each partition from the nodes' zones and capacities, with as few moves as possible.
 //!
-//! A plan is a pure function of the owners so far and of the roles of the nodes: whoever computes it gets the same one.
+//! A plan is a pure function of the previous owners and the roles, so every node computes the same one.
 //!
-//! - Each partition has `N` owners (or as many as there are nodes), all different, and in different zones if there are `N`
-//!   zones; with fewer, no zone has more of them than it must, and none has two before each has one, as far as fair shares go.
-//! - A node's *fair share* of all replicas is its share of the capacity, as far as zones allow: one that is too small to
-//!   hold a replica of everything it has to, makes its nodes bear more, and a node can own a partition only once. No node owns
-//!   more than its fair share, rounded up.
-//! - Of all assignments that keep to this, one that leaves most replicas where they are: a flow of least cost from
-//!   partitions through zones to nodes, where a replica that moves costs 1. (Garage's layouts, Dynamo section 6.2
-//!   strategy 3; the flow is computed by the primal-dual method.)
-//! - Of those, one drawn by hashes. The flow takes the first way that is as good as any: in the order of their numbers the same
-//!   nodes would be together again and again, and two that fail would take the majority from twice as many partitions.
+//! - Each partition has `N` distinct owners (all nodes, if there are fewer), in different zones if there are `N`.
+//!   With fewer zones, none holds more replicas than it must, and none holds two before each holds one, as far as
+//!   fair shares allow.
+//! - A node's *fair share* of all replicas is its share of the capacity, as far as zones allow: the nodes of a small
+//!   zone may have to hold more, and a node owns a partition at most once. No node owns more than its fair share,
+//!   rounded up.
+//! - Among these assignments, the plan moves the fewest replicas. It is a minimum-cost flow from partitions through
+//!   zones to nodes, where a move costs 1. (Garage's layouts; Dynamo, section 6.2, strategy 3. The flow is computed
+//!   by the primal-dual method.)
+//! - Ties are broken by hashes. In numeric order the same nodes would be grouped repeatedly, and two failures would
+//!   take the majority from twice as many partitions.
 
 mod flow;
 
@@ -24,17 +24,17 @@ use crate::digest::{hash_of, mix};
 use crate::id::{NodeId, PARTITIONS, PartitionId};
 use flow::Flow;
 
-/// The longest name of a zone.
+/// The maximum length of a zone name.
 pub const MAX_ZONE_BYTES: usize = 64;
-/// The greatest capacity.
+/// The maximum capacity of a node.
 pub const MAX_CAPACITY: u32 = 1_000_000;
 
-/// What a node is to bear, and where it stands.
+/// A node's zone and capacity.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Role {
     /// Replicas of a partition go to different zones, if there are enough.
     pub zone: String,
-    /// Its share compared to other nodes': 1 and up.
+    /// The node's weight relative to other nodes; at least 1.
     pub capacity: u32,
 }
 
@@ -54,7 +54,7 @@ pub struct Owners {
 }
 
 impl Owners {
-    /// From what `of` says of each partition, which has to be as many for each.
+    /// Builds the table from a function that returns the same number of owners for each partition.
     #[must_use]
     pub fn from_fn(mut of: impl FnMut(PartitionId) -> Vec<NodeId>) -> Self {
         let all: Vec<Vec<NodeId>> = PartitionId::all().map(&mut of).collect();
@@ -65,7 +65,8 @@ impl Owners {
         Self { nodes, each: each as u8, slots }
     }
 
-    /// The owners of a partition, in the order of its preference list: another one is first for each partition.
+    /// Returns the owners of a partition in preference order. The order varies by partition, which spreads
+    /// coordination.
     #[must_use]
     pub fn of(&self, partition: PartitionId) -> Vec<NodeId> {
         let (each, at) = (usize::from(self.each), usize::from(partition.number()));
@@ -73,11 +74,11 @@ impl Owners {
         let mut owners: Vec<NodeId> =
             slots.iter().filter_map(|number| self.nodes.get(usize::from(*number)).copied()).collect();
         owners.sort_by_key(|node| std::cmp::Reverse((score(*node, partition), *node)));
-        owners.dedup(); // whoever sent it may have said anything
+        owners.dedup(); // a table from a peer may contain duplicates
         owners
     }
 
-    /// How many partitions each node owns.
+    /// Returns the number of partitions that each node owns.
     #[must_use]
     pub fn load(&self) -> BTreeMap<NodeId, u32> {
         let mut load: BTreeMap<NodeId, u32> = self.nodes.iter().map(|node| (*node, 0)).collect();
@@ -95,31 +96,31 @@ pub(crate) fn score(node: NodeId, partition: PartitionId) -> u64 {
     mix(hash_of(node.0.as_bytes()) ^ mix(u64::from(partition.number()) + 1))
 }
 
-/// A replica that goes to another node.
+/// The move of one replica to another node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Move {
-    /// Of this partition.
+    /// The partition.
     pub partition: PartitionId,
-    /// It is no owner any more. Nobody, if the partition had too few.
+    /// The previous owner; `None` if the partition had too few owners.
     pub from: Option<NodeId>,
     /// The new owner.
     pub to: NodeId,
 }
 
-/// What placing partitions by these roles would do.
+/// The result of planning: new owners, moves, load and warnings.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Plan {
     /// The owners afterwards.
     pub owners: Owners,
-    /// What moves.
+    /// The replicas that move.
     pub moves: Vec<Move>,
-    /// Of each node: its fair share, and how many partitions it owns afterwards.
+    /// Each node's fair share, and the number of partitions that it owns afterwards.
     pub load: BTreeMap<NodeId, (f64, u32)>,
-    /// What falls short, or may be lost by it, in words.
+    /// Warnings for the operator about unmet constraints and possible data loss.
     pub violations: Vec<String>,
 }
 
-/// Plans the owners of all partitions. O(partitions x nodes), times the few lengths that chains of moves have.
+/// Plans the owners of all partitions. O(partitions x nodes), times the few distinct lengths of chains of moves.
 ///
 /// ```
 /// use std::collections::BTreeMap;
@@ -195,7 +196,7 @@ fn fair_shares(nodes: &[(NodeId, &Role)], zone_of: &[usize], zones: usize, each:
     at_level(level)
 }
 
-/// The greatest number up to `most` that is small enough, as exactly as numbers go.
+/// The greatest number up to `most` that satisfies the predicate, to floating-point precision.
 fn bisect(most: f64, is_small_enough: impl Fn(f64) -> bool) -> f64 {
     let (mut low, mut high) = (0.0, most);
     for _ in 0..100 {
@@ -205,7 +206,7 @@ fn bisect(most: f64, is_small_enough: impl Fn(f64) -> bool) -> f64 {
     if is_small_enough(high) { high } else { low }
 }
 
-/// A second replica of a partition in one zone costs more than all moves together: zones are used before they are shared.
+/// The cost of a second replica in one zone. It exceeds that of all moves, so every zone is used before any is shared.
 const SHARED_ZONE: i32 = 16_384;
 
 /// By partition, the numbers of its owners.
@@ -260,7 +261,7 @@ fn shuffled(count: usize, seed: u64) -> Vec<usize> {
     order
 }
 
-/// What has to be copied to come from one assignment to another.
+/// The moves that turn one assignment into another.
 fn moves(before: &Owners, after: &Owners) -> Vec<Move> {
     let of = |partition| {
         let (old, new) = (before.of(partition), after.of(partition));

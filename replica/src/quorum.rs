@@ -1,18 +1,18 @@
-//! Quorums: how many nodes must take part before a request is answered, and who did.
+//! Quorums and receipts: the nodes that must take part in a request, and those that did.
 //!
-//! A *sloppy* quorum (Dynamo, section 4.6) asks the nodes that answer: for each owner that does not, the next node of
-//! the preference list stands in; where there are fewer than `R` or `W` of both, those there are will do. A *strict*
-//! one asks owners only. What a stand-in does not have says nothing: it never counts as an answer to a read.
+//! A *sloppy* quorum (Dynamo, section 4.6) uses the live nodes: the next node in preference order stands in for each
+//! unreachable owner. If owners and stand-ins together are fewer than `R` or `W`, those are enough. A *strict* quorum
+//! uses only owners. A stand-in that has no data for a key never counts as an answer to a read.
 
 use serde::{Deserialize, Serialize};
 use smallvec::SmallVec;
 
 use crate::id::NodeId;
 
-/// Those who have to do with one request: seldom so many that they need an allocation.
+/// The nodes involved in one request. They rarely need an allocation.
 pub(crate) type Nodes = SmallVec<[NodeId; 5]>;
 
-/// How many must take part before a request is answered.
+/// The number of nodes that must take part before a request is answered.
 ///
 /// ```
 /// use replica::{Quorum, QuorumKind};
@@ -23,38 +23,37 @@ pub(crate) type Nodes = SmallVec<[NodeId; 5]>;
 /// ```
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Quorum {
-    /// How many nodes must answer a read, or hold a write (R, W); the majority of the owners if not given.
+    /// The number of nodes that must answer a read or hold a write (R, W). The default is a majority of the owners.
     pub nodes: Option<u8>,
-    /// How many of them must be owners (PR, PW); none if not given.
+    /// The number of those that must be owners (PR, PW). The default is 0.
     pub owners: Option<u8>,
-    /// How many of them must hold a write on disk (DW); as many as the nodes' settings make of it if not given.
+    /// The number of those that must hold a write on disk (DW). By default the nodes' durability settings decide.
     pub on_disk: Option<u8>,
-    /// May others stand in for owners that do not answer?
+    /// Whether stand-ins count in place of unreachable owners.
     pub kind: QuorumKind,
-    /// Where those who answer a read differ: do as many as must answer know what it found before it is answered? Then
-    /// nobody reads an older value afterwards whose nodes meet with these, as majorities do (Attiya, Bar-Noy, Dolev
-    /// 1995).
+    /// Whether a read that finds differing replicas writes its result back to a quorum before it answers. No later read
+    /// with an overlapping quorum then returns an older value (Attiya, Bar-Noy, Dolev 1995).
     pub write_back: bool,
 }
 
-/// Who counts.
+/// The choice between a sloppy and a strict quorum.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum QuorumKind {
-    /// Owners and those that stand in for them; fewer, if there are no more.
+    /// Owners and stand-ins count. Fewer nodes are enough if no more are reachable.
     #[default]
     Sloppy,
-    /// Owners only, and never fewer.
+    /// Only owners count, and the full number is required.
     Strict,
 }
 
 impl Quorum {
-    /// So many nodes, owners or those that stand in for them.
+    /// Creates a sloppy quorum of this many nodes.
     #[must_use]
     pub fn of(nodes: u8) -> Self {
         Self { nodes: Some(nodes), ..Self::default() }
     }
 
-    /// So many owners.
+    /// Creates a strict quorum of this many owners.
     #[must_use]
     pub fn strict(owners: u8) -> Self {
         Self { nodes: Some(owners), kind: QuorumKind::Strict, ..Self::default() }
@@ -80,7 +79,7 @@ pub(crate) struct Need {
     pub(crate) nodes: u8,
     pub(crate) owners: u8,
     pub(crate) on_disk: u8,
-    /// Do owners' disks alone count?
+    /// Whether only owners count towards `on_disk`.
     pub(crate) strict: bool,
     pub(crate) write_back: bool,
 }
@@ -94,32 +93,32 @@ impl Need {
     }
 }
 
-/// How a request stands.
+/// The state of a request's quorum.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Verdict {
     /// Enough have taken part.
     Reached,
     /// Not yet.
     Open,
-    /// There are not so many who could.
+    /// Too few nodes are left to reach the quorum.
     Hopeless,
 }
 
-/// Where a node holds what it was told.
+/// The durability level at which a node holds a write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum AckLevel {
-    /// It is applied, and its disk has been asked to keep it.
+    /// The write is applied and submitted to the disk.
     Memory,
-    /// It is on disk.
+    /// The write is on disk.
     Disk,
 }
 
-/// In what quality a node took part.
+/// The role in which a node took part in a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Part {
-    /// It owns the partition.
+    /// An owner of the partition.
     Owner,
-    /// It keeps what it was told for an owner that did not answer.
+    /// A stand-in for an unreachable owner.
     StandIn,
 }
 
@@ -128,13 +127,13 @@ pub enum Part {
 pub struct Holder {
     /// The node.
     pub node: NodeId,
-    /// As what.
+    /// Its role.
     pub part: Part,
-    /// Where it holds a write; for a read, [`AckLevel::Memory`].
+    /// The level at which it holds a write; [`AckLevel::Memory`] for a read.
     pub medium: AckLevel,
 }
 
-/// Who had taken part in a request when it was answered. Others may have since.
+/// The nodes that had taken part in a request when it was answered. Others may have done so since.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Receipt {
     /// The nodes, in the order of their answers.
@@ -142,28 +141,28 @@ pub struct Receipt {
 }
 
 impl Receipt {
-    /// Of what one owner has read by itself.
+    /// The receipt of a read by a single owner.
     pub(crate) fn read_by(owner: NodeId) -> Self {
         Self { holders: vec![Holder { node: owner, part: Part::Owner, medium: AckLevel::Memory }] }
     }
 
-    /// Adds those of another receipt, each node once. O(holders x holders).
+    /// Adds the nodes of another receipt, without duplicates. O(holders x holders).
     pub fn add(&mut self, other: &Receipt) {
         other.holders.iter().for_each(|holder| self.note(*holder));
     }
 
-    /// Those that took part as this.
+    /// Iterates over the nodes that took part in this role.
     pub fn nodes(&self, part: Part) -> impl Iterator<Item = NodeId> + '_ {
         self.holders.iter().filter(move |holder| holder.part == part).map(|holder| holder.node)
     }
 
-    /// How many hold it on disk.
+    /// Returns the number of nodes that hold the write on disk.
     #[must_use]
     pub fn on_disk(&self) -> usize {
         self.holders.iter().filter(|holder| holder.medium == AckLevel::Disk).count()
     }
 
-    /// Notes an answer; a node that has answered before may hold it on disk now.
+    /// Records an acknowledgement. A second one from the same node may raise its level.
     pub(crate) fn note(&mut self, holder: Holder) {
         match self.holders.iter_mut().find(|known| known.node == holder.node) {
             Some(known) => known.medium = known.medium.max(holder.medium),

@@ -1,19 +1,19 @@
-//! The records of a partition, byte by byte.
+//! The storage format of a partition's records.
 //!
 //! ```text
 //! 'M' p:2                                         -> Meta       clock and residual of the partition
-//! 'A' p:2 number:4                                -> Actor      who the number is in the packed records of the partition
-//! 'K' p:2 h:6 len:4 key                           -> KeyRecord  what stands once per key; a string's one cell
+//! 'A' p:2 number:4                                -> Actor      the actor table of the partition's packed records
+//! 'K' p:2 h:6 len:4 key                           -> KeyRecord  per-key data; a string's one cell
 //! 'C' p:2 h:6 len:4 key kind:1 name               -> CellState  one member or field
 //! 'L' p:2 node:16 incarnation:4 counter:8         -> Place      what an event touched, until it is stable
 //! 'R' p:2 node:16 incarnation:4 counter:8         -> Place      where a counter's reset waits to settle
 //! 'X' p:2 h:6 len:4 key [kind:1 name]             -> Place      where a residual waits for the clock
-//! 'E' p:2 at:8 key                                -> nothing    which keys end when, for the coordinator's rounds
-//! 'F' p:2                                         -> [NodeId]   who may take themselves for owners still; by which placement
+//! 'E' p:2 at:8 key                                -> nothing    the expiry index
+//! 'F' p:2                                         -> [NodeId]   previous owners that may still serve, and the placement
 //! ```
-//! Numbers in keys are big-endian; `h` is 48 bits of a hash of the key, so that a cursor over a partition fits a
-//! number; values are a version byte and then [packed bytes](crate::pack) (M, K, C) or postcard. Keys, and the cells of
-//! a key, stand in one order.
+//! Numbers in keys are big-endian. `h` is 48 bits of the key's hash, so that a scan cursor fits in a number. A value is
+//! a version byte followed by [packed bytes](crate::pack) (M, K, C) or postcard. Key records and cell records sort by
+//! key in the same order.
 
 use crdt::Content;
 use serde::de::DeserializeOwned;
@@ -28,25 +28,25 @@ use crate::residual::Residual;
 
 pub(crate) const VERSION: u8 = 5;
 
-/// What stands once per partition.
+/// The per-partition record.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Meta {
     /// Every event whose whole effect is incorporated.
     pub(crate) clock: Context,
-    /// Removed everywhere in the partition without being incorporated.
+    /// Dots removed from the whole partition that are not in the clock.
     pub(crate) residual: Context,
     /// Own events minted before the partition was last dropped here.
     pub(crate) minted: u64,
     /// Keys with anything present.
     pub(crate) live_keys: u64,
-    /// About how much came in while this node was no replica, since the partition was last dropped here.
+    /// The approximate bytes received as a stand-in since the partition was last dropped here.
     pub(crate) standing_bytes: u64,
 }
 
-/// A stored cell: live dots, and what is known to be removed here beyond the clock.
+/// A stored cell: its live entries, and the removed dots that the clock does not cover yet.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Ser, De)]
 pub struct CellState {
-    /// The live dots with what they say.
+    /// The live dots with their entries.
     pub live: Cell,
     /// Dots seen here that are not in the partition's clock.
     pub residual: Residual,
@@ -57,7 +57,7 @@ impl CellState {
         self.live.is_empty() && self.residual.is_empty()
     }
 
-    /// About how much its events take.
+    /// The approximate size of the cell's entries.
     pub(crate) fn payload_bytes(&self) -> usize {
         let payload_bytes = |entry: &Entry| match &entry.content {
             Content::Value { bytes, seen } => bytes.len() + 48 * seen.len(),
@@ -72,9 +72,10 @@ impl CellState {
         self.live.iter().map(|(_, entry)| value_bytes(entry)).sum()
     }
 
-    /// When the key ends, in milliseconds since 1970, by its [deadline cell](CellKind::Deadline): of concurrent
-    /// deadlines the latest; one of them that says [`NEVER`] beats all. Siblings of a string may each have their
-    /// own: [`Found::deadline_ms`](crate::Found::deadline_ms) is the one that the key shows.
+    /// Returns the expiry time in a [TTL cell](CellKind::Deadline), in Unix milliseconds.
+    ///
+    /// Of concurrent times the latest wins, and [`NEVER`] beats all. Each sibling of a string may have its own TTL;
+    /// [`Found::deadline_ms`](crate::Found::deadline_ms) is the one that the key shows.
     #[must_use]
     pub fn deadline_ms(&self) -> Option<u64> {
         let siblings = crdt::reading::siblings(&self.live);
@@ -92,19 +93,19 @@ pub(crate) fn value_bytes(entry: &Entry) -> usize {
     }
 }
 
-/// What a deadline cell says after somebody has decided that the key stays.
+/// The value of a TTL cell after `PERSIST`.
 pub const NEVER: &[u8] = crdt::rules::NEVER;
 
-/// What stands once per key.
+/// The per-key record.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct KeyRecord {
-    /// Removed everywhere in the key without being incorporated.
+    /// Dots removed from the whole key that are not in the clock.
     pub(crate) residual: Residual,
     /// The one cell of a string.
     pub(crate) value: CellState,
     /// How many cells are present.
     pub(crate) counts: Counts,
-    /// Is there a record of a deadline?
+    /// Whether the key has a TTL cell.
     pub(crate) has_deadline: bool,
     /// How many cell records there are.
     pub(crate) cells: u64,
@@ -130,16 +131,18 @@ impl KeyRecord {
     }
 }
 
-/// Where a walk over a partition's keys stands: the next hash to visit, below 2^48.
+/// A scan cursor within a partition: the next key hash to visit, below 2^48.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Ser, De)]
 pub struct KeyHash(pub u64);
 
 impl KeyHash {
-    /// How many of its last bits are 0 where a page begins. A partition and the rest of them fit into 53 bits: so much of
-    /// a number every client knows exactly, also one that takes it for a floating-point number.
+    /// The number of low bits that are 0 at the start of a page.
+    ///
+    /// The partition number and the remaining bits fit in 53 bits, so a client that parses the cursor as a double keeps
+    /// it exact.
     pub const PAGE_BITS: u32 = 5;
 
-    /// Where the page begins that it could be the first on.
+    /// Rounds down to a possible page start.
     pub(crate) fn page(self) -> Self {
         Self(self.0 >> Self::PAGE_BITS << Self::PAGE_BITS)
     }
@@ -161,7 +164,7 @@ pub(crate) fn meta(partition: PartitionId) -> Vec<u8> {
     start(b'M', partition)
 }
 
-/// Who the numbers in the packed records of the partition are.
+/// The prefix of the partition's actor table.
 pub(crate) fn names(partition: PartitionId) -> Vec<u8> {
     start(b'A', partition)
 }
@@ -201,7 +204,7 @@ pub(crate) fn cells(partition: PartitionId, key: &[u8]) -> Vec<u8> {
     with_key(start(b'C', partition), key)
 }
 
-/// Behind all cells of a key, before those of the next.
+/// A key that sorts after all cells of a key and before those of the next.
 pub(crate) fn after_cells(partition: PartitionId, key: &[u8]) -> Vec<u8> {
     let mut out = cells(partition, key);
     out.push(u8::MAX);
@@ -219,7 +222,7 @@ pub(crate) fn residuals(partition: PartitionId) -> Vec<u8> {
     start(b'X', partition)
 }
 
-/// Where it is noted that the key, or the cell of it, has a residual.
+/// The record that marks a key or cell as having a residual.
 pub(crate) fn residual(partition: PartitionId, key: &[u8], id: Option<&CellId>) -> Vec<u8> {
     let mut path = id.map_or_else(|| key_record(partition, key), |id| cell(partition, key, id));
     path[0] = b'X';
@@ -234,7 +237,7 @@ pub(crate) fn key_in(record: &[u8]) -> Result<&[u8], StoreError> {
     rest.get(..len).ok_or_else(damaged)
 }
 
-/// The key of which this is the record.
+/// The user's key, if this is the key of a key record.
 pub(crate) fn changed_key(record: &[u8]) -> Option<&[u8]> {
     if record.first() == Some(&b'K') { key_in(record).ok() } else { None }
 }
@@ -248,17 +251,17 @@ pub(crate) fn cell_in(record: &[u8]) -> Result<CellId, StoreError> {
     Ok(CellId { kind, name: name.to_vec() })
 }
 
-/// Who may take themselves for owners of the partition still.
+/// The record of previous owners that may still act as owners.
 pub(crate) fn formers(partition: PartitionId) -> Vec<u8> {
     start(b'F', partition)
 }
 
-/// All keys that end, by when.
+/// The prefix of the expiry index, which is ordered by time.
 pub(crate) fn expiry_index(partition: PartitionId) -> Vec<u8> {
     start(b'E', partition)
 }
 
-/// That a key ends, and when.
+/// An entry of the expiry index.
 pub(crate) fn ending(partition: PartitionId, at_ms: u64, key: &[u8]) -> Vec<u8> {
     let mut out = expiry_index(partition);
     out.extend_from_slice(&at_ms.to_be_bytes());
@@ -266,9 +269,10 @@ pub(crate) fn ending(partition: PartitionId, at_ms: u64, key: &[u8]) -> Vec<u8> 
     out
 }
 
-/// When which key ends.
+/// The expiry time and the key in an entry of the expiry index.
 pub(crate) fn ending_in(record: &[u8]) -> Result<(u64, &[u8]), StoreError> {
-    let (at_ms, key) = record[3..].split_first_chunk().ok_or_else(|| StoreError("a deadline is damaged".to_owned()))?;
+    let (at_ms, key) =
+        record[3..].split_first_chunk().ok_or_else(|| StoreError("an expiry index entry is damaged".to_owned()))?;
     Ok((u64::from_be_bytes(*at_ms), key))
 }
 
@@ -322,15 +326,15 @@ pub(crate) fn encode<T: Serialize>(value: &T) -> Vec<u8> {
 /// A record's value from its bytes.
 pub(crate) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, StoreError> {
     let rest = check_version(bytes)?;
-    postcard::from_bytes(rest).map_err(|why| StoreError(format!("a record does not decode: {why}")))
+    postcard::from_bytes(rest).map_err(|why| StoreError(format!("cannot decode a record: {why}")))
 }
 
-/// What follows the version.
+/// Checks the version byte, and returns the rest.
 pub(crate) fn check_version(bytes: &[u8]) -> Result<&[u8], StoreError> {
     match bytes.split_first() {
         Some((&VERSION, rest)) => Ok(rest),
         Some(_) if bytes == DAMAGED => Err(StoreError("a record is damaged".to_owned())),
-        Some((version, _)) => Err(StoreError(format!("a record has version {version}, this release knows {VERSION}"))),
+        Some((version, _)) => Err(StoreError(format!("a record has version {version}, this build supports {VERSION}"))),
         None => Err(StoreError("a record is empty".to_owned())),
     }
 }

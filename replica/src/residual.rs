@@ -1,5 +1,6 @@
-//! Dots known to be removed beyond a clock. There are hardly ever any: a cell without them carries a pointer instead of
-//! a context, and reads, which move cells about, move a third of the bytes.
+//! Removed dots that a clock does not cover yet.
+//!
+//! Residuals are rare, so a cell stores a pointer instead of an inline context. Reads then move a third of the bytes.
 
 use std::ops::{Deref, DerefMut};
 use std::sync::LazyLock;
@@ -10,7 +11,7 @@ use crate::context::Context;
 
 static NOTHING: LazyLock<Context> = LazyLock::new(Context::new);
 
-/// A context that is empty as a rule; used as the context it is.
+/// A pointer-sized [`Context`] that is usually empty. It holds removed dots that a clock does not cover yet.
 ///
 /// ```
 /// use replica::{Context, Residual};
@@ -23,20 +24,20 @@ static NOTHING: LazyLock<Context> = LazyLock::new(Context::new);
 pub struct Residual(Option<Box<Context>>);
 
 impl Residual {
-    /// Adds what is in a context.
+    /// Adds all dots of a context.
     pub fn union(&mut self, other: &Context) {
         if !other.is_empty() {
             self.0.get_or_insert_default().union(other);
         }
     }
 
-    /// What is not in a clock.
+    /// Returns the dots that are not in `clock`.
     #[must_use]
     pub fn beyond(&self, clock: &Context) -> Self {
         self.0.as_deref().map_or_else(Self::default, |context| context.minus(clock).into())
     }
 
-    /// The context itself.
+    /// Converts the residual to a plain context.
     #[must_use]
     pub fn into_context(self) -> Context {
         self.0.map_or_else(Context::new, |context| *context)

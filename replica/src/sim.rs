@@ -1,17 +1,15 @@
-//! A whole cluster under one 64-bit seed, for testing what stands on this crate: nodes, network, disks and clients in
-//! one queue of events, ordered by virtual time.
+//! A deterministic cluster simulator for testing code built on this crate.
 //!
-//! The seed decides everything: what clients ask, how long every message takes, which are lost, doubled or overtaken,
-//! who is cut off from whom, which links come and go, which node is slow, has no room on its disk, crashes with its
-//! unsynced writes, comes back with an old disk, is replaced, joins. An [`Oracle`] that has heard of every write says
-//! at the end what must be live, and nothing else may be; the [`Clients`] say whether what they were told holds
-//! together.
+//! Nodes, network, disks and clients share one event queue in virtual time. A 64-bit seed determines everything: client
+//! requests; message delay, loss, duplication and reordering; netsplits and flapping links; slow nodes, full disks,
+//! crashes, restores from old disks, replacements and joins. At the end an [`Oracle`] that has recorded every write
+//! checks that exactly the expected entries are live, and the [`Clients`] check their own invariants.
 //!
 //! ```
-//! use replica::world::{Clients, Dice, Plan, run};
+//! use replica::sim::{Clients, Dice, Plan, run};
 //! use replica::{Answer, CellId, Contents, Operation, PartitionId, Request, RequestId, Write};
 //!
-//! /// Clients that count, and are told how far by nobody but the replicas.
+//! /// Clients that increment one counter.
 //! #[derive(Default)]
 //! struct Counting {
 //!     asked: i64,
@@ -75,38 +73,38 @@ use crate::{
     PartitionSet, Procedures, Request, RequestId, TICK_MS,
 };
 
-/// What a run is made of.
+/// The configuration of a simulation run.
 #[derive(Clone, Debug)]
 pub struct Plan {
-    /// How long clients write and things break, in virtual milliseconds.
+    /// The length of the phase with client requests and faults, in virtual milliseconds.
     pub troubled_ms: u64,
-    /// How long the cluster then has to come to rest. Some nodes tell 150 bytes at a time: clients that write more than some
-    /// dozens of cells need a minute.
+    /// The time that the cluster then has to converge. Some nodes send only 150 bytes per response, so clients that
+    /// write more than a few dozen cells need a minute.
     pub calm_ms: u64,
-    /// Nodes at the start.
+    /// The initial number of nodes.
     pub nodes: usize,
-    /// Does another node join in the middle?
+    /// Whether another node joins during the run.
     pub join: bool,
-    /// Do the nodes commit layouts [by themselves](crate::Cluster::with_automatic_layouts)?
+    /// Whether nodes commit layouts [automatically](crate::Cluster::with_automatic_layouts).
     pub automatic: bool,
-    /// Do operators commit layouts, now and then several at once?
+    /// Whether operators commit layouts, sometimes concurrently.
     pub layouts: bool,
-    /// Is the disk of a node copied now and then, and the copy started beside the original?
+    /// Whether a node's disk is sometimes copied, and the copy started beside the original.
     pub copies: bool,
-    /// Are nodes upgraded, and set back, while it goes on? They differ in what they can do.
+    /// Whether nodes are upgraded and downgraded during the run, so that their capabilities differ.
     pub upgrades: bool,
-    /// Are all limits of lengths in bytes a thousandth (1/1,024) of what they are, so that clients come near them?
+    /// Whether size limits are divided by 1,024, so that clients come near them.
     pub limits: bool,
-    /// Does a record vanish from a disk without anybody being told, once everything has come to rest?
+    /// Whether a record is lost from a disk after the cluster has converged.
     pub rot: bool,
-    /// What is staged again and again, if anything; accidents are rarer then.
+    /// A fault scenario to repeat. Random faults are rarer then.
     pub scene: Option<Scene>,
-    /// Which guard is taken out, if any.
+    /// A safeguard to disable.
     pub sabotage: Option<Sabotage>,
 }
 
 impl Plan {
-    /// May the owners of the partition change?
+    /// Returns whether the partition's owners may change.
     fn moves(&self) -> bool {
         self.join || self.layouts || self.scene == Some(Scene::Bridge)
     }
@@ -131,7 +129,7 @@ impl Default for Plan {
     }
 }
 
-/// A guard taken out, to see that the oracle notices.
+/// A deliberately injected bug, to test that the oracle detects it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Sabotage {
     /// A restarted node mints under its old incarnation.
@@ -146,20 +144,20 @@ pub enum Sabotage {
     LyingClocks,
 }
 
-/// How a run ended.
+/// The result of a simulation run.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Outcome {
-    /// What must not happen and did.
+    /// The violated invariant, if any.
     pub violation: Option<String>,
-    /// Writes that clients were told to hold.
+    /// The number of acknowledged events.
     pub acknowledged: u64,
-    /// How often a node held a write for an owner when it was answered.
+    /// The number of stand-ins in the receipts of writes.
     pub stood_in: u64,
-    /// Messages that arrived.
+    /// The number of messages delivered.
     pub delivered: u64,
-    /// How many reads by a majority were held against what majorities had taken before.
+    /// The number of majority reads that were checked against earlier majority writes.
     pub compared: u64,
-    /// What struck, and how often.
+    /// The number of injected faults of each kind.
     pub faults: BTreeMap<Fault, u64>,
     /// A hash of everything that happened, in order.
     pub trace: u64,
@@ -167,11 +165,11 @@ pub struct Outcome {
 
 /// The partition everything happens in: with four nodes, one that the joining node comes to own.
 const PARTITION: u16 = 3;
-/// More than any run writes: so much comes to a clock at once only where places are filled.
+/// More events than any run writes. A clock grows by this much at once only when gaps are filled.
 const MANY_EVENTS: u64 = 1 << 20;
-/// Two rounds of comparing, and what else an event takes until nothing speaks of it any more.
+/// The time for an event to become stable, including two rounds of comparison.
 const COMES_TO_REST_MS: u64 = 5_000;
-/// What a machine's clock says when a run begins, if it is right.
+/// The wall clock time at the start of a run, on a machine without clock skew.
 pub const START_WALL_MS: u64 = 1_700_000_000_000;
 
 #[derive(Debug)]
@@ -205,7 +203,7 @@ enum What {
     Restart {
         node: usize,
     },
-    /// One that joins looks for somebody who belongs to the cluster.
+    /// A joining node looks for a member of the cluster.
     Find {
         node: usize,
         life: u32,
@@ -229,7 +227,7 @@ enum What {
 }
 
 impl What {
-    /// Whose turn it is, if it is a running node's.
+    /// The node that handles this event, if any.
     fn node(&self) -> Option<usize> {
         match self {
             What::Arrive { to: node, .. }
@@ -246,46 +244,46 @@ struct Node {
     id: NodeId,
     life: u32,
     incarnation: Incarnation,
-    /// Its first run at its address.
+    /// Its first incarnation at its address.
     joined_in: Incarnation,
     running: Option<(Core, Cluster)>,
     kept: Members,
     disk: Disk,
     backup: Option<MemoryStore>,
-    /// Has it ever come back with an old copy of its disk, or been one?
+    /// Whether it was ever restored from an old disk, copied, or started as a copy.
     restored: bool,
-    /// Has it been turned off for good?
+    /// Whether it is shut down permanently.
     is_off: bool,
-    /// Who calls it.
+    /// Its connected peers.
     callers: Callers,
     can: Capabilities,
     decisions: Decisions,
     wall_offset_ms: i64,
     troubles: Troubles,
-    /// What has come while it was busy.
+    /// Events that arrived while it was busy.
     waiting: VecDeque<What>,
     /// Its clients' removals of everything that are not answered yet.
     clears: BTreeSet<RequestId>,
-    /// Until when one that another node has passed on may wait here.
+    /// The time until which a forwarded clear may be pending here.
     passed_clear_until_ms: u64,
-    /// What others have answered to its reads.
+    /// The dots that other nodes returned for its reads.
     told: Context,
     busy_until_ms: u64,
 }
 
-/// The clients of a run.
+/// The workload of a simulation run.
 pub trait Clients {
-    /// What one of them asks next, under this number. Everything happens in this partition, whatever the key.
+    /// Returns the next request, which will have this id. It must use `partition`, whatever its key.
     fn next(&mut self, id: RequestId, dice: &mut Dice, partition: PartitionId) -> Request;
 
-    /// What came of it. Requests whose coordinator is lost are never answered.
+    /// Handles the answer to a request. A request whose coordinator is lost is never answered.
     fn answered(&mut self, id: RequestId, dice: &mut Dice, request: &Request, answer: &Answer);
 
-    /// Once everything has healed and come to rest: what is wrong with what the owners have, if anything is. That
-    /// nothing was lost nor came back has been judged by then.
+    /// Checks the owners' final contents, and describes any violation. The oracle has already checked that no write was
+    /// lost or resurrected.
     fn judge(&mut self, owners: &[Contents]) -> Option<String>;
 
-    /// What their [`Write::Call`](crate::Write::Call)s mean.
+    /// Returns the procedures that execute the workload's [`Write::Call`](crate::Write::Call)s.
     fn procedures(&self) -> Arc<dyn Procedures> {
         Arc::new(NoProcedures)
     }
@@ -301,9 +299,9 @@ struct World<'c> {
     network: Network,
     lines: Lines,
     twins: Option<Twins>,
-    /// On which machine each name is minted under.
+    /// The machine on which each actor mints.
     minters: BTreeMap<Actor, usize>,
-    /// What had reached the node that is about to remove everything.
+    /// The events known to the node that is about to clear the partition.
     knew: Context,
     /// When the last event was minted.
     minted_ms: u64,
@@ -313,7 +311,7 @@ struct World<'c> {
     procedures: Arc<dyn Procedures>,
     oracle: Oracle,
     majorities: Majorities,
-    /// The layouts that some node has lived by.
+    /// The layouts that have been in some node's view.
     layouts: BTreeSet<Dot>,
     stage: Stage,
     alarm: Option<String>,
@@ -321,7 +319,7 @@ struct World<'c> {
     trace: DefaultHasher,
 }
 
-/// Runs one seed.
+/// Runs the simulation for one seed.
 #[must_use]
 pub fn run(seed: u64, plan: &Plan, clients: &mut dyn Clients) -> Outcome {
     let mut world = World::new(seed, plan.clone(), clients);
@@ -373,7 +371,7 @@ impl<'c> World<'c> {
         if world.plan.layouts {
             world.at(700, What::Layout);
         } else if world.plan.moves() && !world.plan.join {
-            // Whatever is committed on the stage, one layout is left.
+            // A final commit replaces any sibling layouts that the scene leaves.
             world.at(world.plan.troubled_ms + 5_000, What::Layout);
         }
         if world.plan.scene.is_some() {
@@ -434,7 +432,7 @@ impl<'c> World<'c> {
     fn live(&mut self) {
         let end = self.plan.troubled_ms + self.plan.calm_ms;
         while let Some(((time, _), what)) = self.queue.pop_first() {
-            // What ends by its deadline just then is an event like others, and has to come to rest as well.
+            // A key that expires near the end causes an event, which also needs time to become stable.
             let rests = (self.minted_ms + COMES_TO_REST_MS).min(end + self.plan.calm_ms);
             if time > end.max(rests) || self.alarm.is_some() {
                 break;
@@ -567,7 +565,7 @@ fn id(n: usize) -> NodeId {
     NodeId(Uuid::from_u128((n as u128 + 1) << 64 | 0xd07))
 }
 
-/// The list of one that is yet to join.
+/// The member list of a node that has not joined yet.
 fn knows_nobody() -> Members {
     Members::new(DEFAULT_REPLICAS, BTreeMap::new())
 }
@@ -576,7 +574,7 @@ fn member(n: usize, filled: PartitionSet) -> Member {
     Member::starting(format!("n{n}"), address(n), address(n), Incarnation(0), filled)
 }
 
-/// Of a machine.
+/// The address of a machine.
 fn address(n: usize) -> SocketAddr {
     ([127, 0, 0, 1], 7001 + n as u16).into()
 }

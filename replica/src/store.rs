@@ -1,4 +1,4 @@
-//! Where the records live: read while an event is handled, written as one atomic batch when it is done.
+//! The storage interface. An event reads records while it is handled, and writes one atomic batch at the end.
 
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
@@ -9,10 +9,13 @@ use serde::{Deserialize, Serialize};
 use crate::error::StoreError;
 use crate::record;
 
-/// An ordered map of byte strings. What a finished event has written is visible at once; that it is on disk is
-/// said later, by [`Event::Flushed`](crate::Event::Flushed).
+/// An ordered map of byte strings.
+///
+/// An event's writes are visible as soon as it finishes. [`Event::Flushed`](crate::Event::Flushed) reports later that
+/// they are on disk.
 pub trait Store {
-    /// The record under `key`; [`DAMAGED`] if it is, and never `None` for a record that should be there.
+    /// Returns the record under `key`. An unreadable record is returned as [`DAMAGED`](crate::DAMAGED), never as
+    /// `None`.
     ///
     /// # Errors
     /// [`StoreError`] if the store fails.
@@ -35,24 +38,24 @@ pub trait Store {
 /// Called with each record of a scan.
 pub type Visit<'a> = dyn FnMut(&[u8], &[u8]) -> ControlFlow<()> + 'a;
 
-/// The number of a batch of one core: batches are flushed in this order.
+/// The sequence number of a core's batch. Batches are flushed in this order.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct BatchSeq(pub u64);
 
 /// Records to put, or to remove where there is no value.
 pub(crate) type Edits = BTreeMap<Vec<u8>, Option<Vec<u8>>>;
 
-/// Everything one event wrote: all of it reaches the disk, or none.
+/// The writes of one event, which reach the disk atomically.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Batch {
-    /// Its number.
+    /// The sequence number.
     pub seq: BatchSeq,
     /// Records to put, or to remove where there is no value.
     pub edits: BTreeMap<Vec<u8>, Option<Vec<u8>>>,
 }
 
 impl Batch {
-    /// The keys it changes.
+    /// Iterates over the user keys that the batch changes.
     pub fn keys(&self) -> impl Iterator<Item = &[u8]> {
         self.edits.keys().filter_map(|path| record::changed_key(path))
     }
@@ -62,17 +65,17 @@ impl Batch {
 pub(crate) struct Txn<'s> {
     store: &'s dyn Store,
     edits: Edits,
-    /// Since the first mark that edits came before: what there was of each that was changed, oldest first.
+    /// The undo log, oldest first. It starts at the first mark that is taken after an edit.
     replaced: Option<Vec<Replaced>>,
     /// The size of the records that it has put and still holds.
     put_bytes: usize,
 }
 
-/// A key, and what edit there was of it, if any.
+/// A key and its previous edit, if any.
 type Replaced = (Vec<u8>, Option<Option<Vec<u8>>>);
 
-/// What a transaction had at some time: nothing, or all that was there before so many changes. An event may write for
-/// thousands of requests: a copy of all edits for each would cost the square.
+/// A savepoint: the empty transaction, or a length of the undo log. An event may write for thousands of requests, so
+/// copying all edits for each would be quadratic.
 pub(crate) struct Mark(Option<usize>);
 
 impl<'s> Txn<'s> {
@@ -80,13 +83,13 @@ impl<'s> Txn<'s> {
         Self { store, edits, replaced: None, put_bytes: 0 }
     }
 
-    /// Where it is now, to come back to.
+    /// Takes a savepoint.
     pub(crate) fn mark(&mut self) -> Mark {
         let is_empty = self.edits.is_empty() && self.replaced.is_none();
         Mark((!is_empty).then(|| self.replaced.get_or_insert_default().len()))
     }
 
-    /// Takes back what was done since.
+    /// Rolls back to a savepoint.
     pub(crate) fn go_back(&mut self, mark: &Mark) {
         let Some(upto) = mark.0 else {
             (self.edits, self.replaced) = (Edits::new(), None);
@@ -100,7 +103,7 @@ impl<'s> Txn<'s> {
         }
     }
 
-    /// Is anything other than it was then?
+    /// Returns whether any edit differs from its state at the savepoint.
     pub(crate) fn has_changed_since(&self, mark: &Mark) -> bool {
         let since = mark.0.map(|upto| self.replaced.iter().flat_map(move |replaced| &replaced[upto..]));
         since.map_or(!self.edits.is_empty(), |mut since| since.any(|(key, edit)| self.edits.get(key) != edit.as_ref()))
@@ -169,11 +172,12 @@ impl<'s> Txn<'s> {
     }
 }
 
-/// Visits what lies below and what lies above it in one order (`Less`: ascending): of a record in both, what lies
-/// above, where `None` says that it was removed.
+/// Scans an overlay of edits merged with the records below it, in the given order (`Less` is ascending).
+///
+/// An edit in `above` hides the record with the same key, and `None` marks a removal.
 ///
 /// # Errors
-/// Those of `below`.
+/// Any error of `below`.
 pub fn merge_scan<'o, E>(
     above: impl Iterator<Item = (&'o [u8], Option<&'o [u8]>)>,
     order: Ordering,
@@ -204,7 +208,7 @@ pub fn merge_scan<'o, E>(
     Ok(())
 }
 
-/// The first key behind all that begin with the prefix; `None` if there can be none.
+/// Returns the first key after all keys with this prefix, or `None` if there is none.
 #[must_use]
 pub fn prefix_end(prefix: &[u8]) -> Option<Vec<u8>> {
     let last = prefix.iter().rposition(|byte| *byte < u8::MAX)?;
@@ -220,7 +224,7 @@ pub struct MemoryStore {
 }
 
 impl MemoryStore {
-    /// An empty store.
+    /// Creates an empty store.
     #[must_use]
     pub fn new() -> Self {
         Self::default()
@@ -236,13 +240,13 @@ impl MemoryStore {
         }
     }
 
-    /// How many records.
+    /// Returns the number of records.
     #[must_use]
     pub fn len(&self) -> usize {
         self.records.len()
     }
 
-    /// Is there no record?
+    /// Returns whether the store has no records.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.records.is_empty()

@@ -1,7 +1,7 @@
-//! `cargo bench -p replica --bench targets`: one line per bar, tab-separated: name, ours, bar or peer, ratio.
+//! Checks placement and replication against their performance targets: `cargo bench -p replica --bench targets`.
 //!
-//! With names after `--`, those bars only. The ratio is ours to the bar; at most 1 is as wanted, but for rates, where
-//! it is at least 1.
+//! Prints one tab-separated line per benchmark: name, measured value, target, and `met` or `missed`. Targets are
+//! constants; no other implementation is measured. Arguments after `--` select benchmarks by name prefix.
 
 mod replication;
 
@@ -11,12 +11,22 @@ use std::time::Instant;
 use replica::{HashTree, NodeId, Owners, Role, plan};
 use uuid::Uuid;
 
-/// As the server has it, whose disk thread is measured here.
+/// The server's allocator, since its disk thread is measured here.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-fn print(name: &str, ours: f64, bar: f64) {
-    println!("{name}\t{ours:.3}\t{bar:.3}\t{:.3}", ours / bar);
+fn print(name: &str, ours: f64, target: f64, is_met: bool) {
+    println!("{name}\t{ours:.3}\t{target:.3}\t{}", if is_met { "met" } else { "missed" });
+}
+
+/// Reports a cost, which must not exceed its target.
+fn at_most(name: &str, ours: f64, target: f64) {
+    print(name, ours, target, ours <= target);
+}
+
+/// Reports a rate, which must reach its target.
+fn at_least(name: &str, ours: f64, target: f64) {
+    print(name, ours, target, ours >= target);
 }
 
 fn node(n: usize) -> NodeId {
@@ -28,7 +38,7 @@ fn roles(nodes: usize, zones: usize) -> BTreeMap<NodeId, Role> {
     (0..nodes).map(|n| (node(n), Role { zone: format!("z{}", n % zones), capacity: [1, 2, 4][n % 3] })).collect()
 }
 
-/// The heaviest node against its fair share rounded up, by 1.01: over clusters of 3 to 200 nodes, fresh and grown.
+/// The worst ratio of a node's load to its fair share rounded up, over new and grown clusters of 3 to 200 nodes.
 fn max_load() {
     let mut worst: f64 = 0.0;
     for (nodes, zones) in [(3, 3), (5, 5), (7, 3), (12, 4), (24, 6), (50, 5), (200, 8)] {
@@ -38,21 +48,21 @@ fn max_load() {
             worst = worst.max(f64::from(*owned) / (fair - 1e-6).ceil());
         }
     }
-    print("placement-max-load", worst, 1.01);
+    at_most("placement-max-load", worst, 1.01);
 }
 
-/// Replicas that move when a thirteenth node joins, against its share: nobody could do with less.
+/// The replicas that move when a thirteenth node joins, relative to the minimum.
 fn moved() {
     let equal = |nodes: usize| roles(nodes, 3).into_iter().map(|(node, role)| (node, Role { capacity: 1, ..role }));
     let before = plan(&equal(12).collect(), 3, &Owners::default());
     let after = plan(&equal(13).collect(), 3, &before.owners);
-    // What has to leave the others: what they own above their bounds.
+    // The minimum: the partitions that the old nodes own above their new bounds.
     let surplus = before.load.iter().map(|(node, (_, owned))| f64::from(*owned) - (after.load[node].0 - 1e-6).ceil());
     let least: f64 = surplus.map(|surplus| surplus.max(0.0)).sum();
-    print("placement-moved", after.moves.len() as f64 / least, 1.05);
+    at_most("placement-moved", after.moves.len() as f64 / least, 1.05);
 }
 
-fn plan_ms(name: &str, nodes: usize, zones: usize, bar: f64) {
+fn plan_ms(name: &str, nodes: usize, zones: usize, target: f64) {
     let before = plan(&roles(nodes - 1, zones), 3, &Owners::default());
     let after = roles(nodes, zones);
     let mut times: Vec<f64> = (0..5)
@@ -63,10 +73,10 @@ fn plan_ms(name: &str, nodes: usize, zones: usize, bar: f64) {
         })
         .collect();
     times.sort_by(f64::total_cmp);
-    print(name, times[2], bar);
+    at_most(name, times[2], target);
 }
 
-/// What keeping the sums up costs a write: one key of a million changes its digest.
+/// The cost of a hash tree update per write, over a million keys.
 fn hash_tree_upkeep() {
     const WRITES: u64 = 1_000_000;
     let keys: Vec<Vec<u8>> = (0..WRITES).map(|n| format!("key:{n:012}").into_bytes()).collect();
@@ -75,13 +85,13 @@ fn hash_tree_upkeep() {
     for (n, key) in (1..).zip(&keys) {
         std::hint::black_box(&mut tree).replace(key, n, n.wrapping_mul(0x9e37_79b9_7f4a_7c15));
     }
-    print("hash-tree-upkeep-ns", start.elapsed().as_secs_f64() * 1e9 / WRITES as f64, 250.0);
+    at_most("hash-tree-upkeep-ns", start.elapsed().as_secs_f64() * 1e9 / WRITES as f64, 250.0);
 }
 
-/// Any words after `--` choose the bars whose names begin with one of them.
+/// Runs the benchmarks whose names begin with one of the arguments, or all of them.
 fn main() {
     let words: Vec<String> = std::env::args().skip(1).filter(|word| !word.starts_with('-')).collect();
-    let bars: [(&str, fn()); 7] = [
+    let targets: [(&str, fn()); 7] = [
         ("placement-max-load", max_load),
         ("placement-moved", moved),
         ("plan-24-nodes-ms", || plan_ms("plan-24-nodes-ms", 24, 4, 50.0)),
@@ -92,5 +102,5 @@ fn main() {
     ];
     let chosen =
         |names: &str| words.is_empty() || words.iter().any(|word| names.split(' ').any(|name| name.starts_with(word)));
-    bars.iter().filter(|(names, _)| chosen(names)).for_each(|(_, run)| run());
+    targets.iter().filter(|(names, _)| chosen(names)).for_each(|(_, run)| run());
 }

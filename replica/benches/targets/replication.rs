@@ -1,4 +1,4 @@
-//! What replication costs in bytes, and what durability costs in time: whole cores, driven by hand.
+//! The cost of replication in bytes and of durability in time, measured on directly driven cores.
 
 use std::collections::BTreeSet;
 use std::io::Write as _;
@@ -16,7 +16,7 @@ use replica::{
 use server::disk::{Disk, Durability, Piece, Progress};
 use server::engine::{Edits, Engine, EngineError, EngineKind, KeyRange, Sync, VisitRecord};
 
-use crate::{node, print};
+use crate::{at_least, at_most, node};
 
 fn partition() -> PartitionId {
     PartitionId::of_slot(0)
@@ -40,7 +40,8 @@ struct Node {
 impl Node {
     fn new(id: NodeId) -> Self {
         let (store, actor) = (MemoryStore::new(), Actor { node: id, incarnation: Incarnation(1) });
-        let core = Core::new(actor, Settings::default(), [partition()].into_iter(), &store).expect("it reads");
+        let core =
+            Core::new(actor, Settings::default(), [partition()].into_iter(), &store).expect("cannot read the store");
         Self { id, core, store, now_ms: 0 }
     }
 
@@ -76,12 +77,12 @@ fn value(n: u64) -> Vec<u8> {
     format!("{n:03}").into_bytes()
 }
 
-/// Delivers until nobody has anything to say; counts bytes.
+/// Delivers messages until none is left, and returns their total size.
 fn exchange(nodes: &mut [Node], from: usize, sent: Vec<(NodeId, Message)>) -> usize {
     let mut queue: Vec<_> = sent.into_iter().map(|(to, message)| (nodes[from].id, to, message)).collect();
     let mut bytes = 0;
     while let Some((from, to, message)) = queue.pop() {
-        bytes += postcard::to_allocvec(&message).expect("it encodes").len();
+        bytes += postcard::to_allocvec(&message).expect("cannot encode a message").len();
         if let Some(node) = nodes.iter_mut().find(|node| node.id == to) {
             let replies = node.handle(Event::Peer(from, message));
             queue.extend(replies.into_iter().map(|(next, message)| (to, next, message)));
@@ -100,8 +101,8 @@ fn pass_time(nodes: &mut [Node], ticks: usize) -> usize {
     bytes
 }
 
-/// Two owners of a partition of 1,000,000 keys: what they say when nothing is missing, what they say to repair 1,000
-/// keys that one of them missed, and what a key keeps once everybody has it.
+/// Measures two owners of a partition of 1,000,000 keys: idle anti-entropy traffic, the traffic to repair 1,000 missed
+/// keys, and the metadata of a fully replicated key.
 pub(crate) fn sync() {
     const KEYS: u64 = 1_000_000;
     const MISSED: u64 = 1_000;
@@ -126,7 +127,7 @@ pub(crate) fn sync() {
 
     const ROUNDS: usize = 40;
     let idle = pass_time(&mut nodes, ROUNDS);
-    print("sync-idle-bytes", idle as f64 / ROUNDS as f64, 64.0);
+    at_most("sync-idle-bytes", idle as f64 / ROUNDS as f64, 64.0);
 
     let alone = view(ids[0], &ids, &ids[..1]);
     nodes[0].handle(Event::View(alone));
@@ -136,9 +137,9 @@ pub(crate) fn sync() {
     together(&mut nodes);
     let payload: usize = (0..MISSED).map(|n| key(n).len() + value(n).len()).sum();
     let bytes = pass_time(&mut nodes, 60) - payload;
-    print("sync-bytes-per-missing-dot", bytes as f64 / MISSED as f64, 16.0);
+    at_most("sync-bytes-per-missing-dot", bytes as f64 / MISSED as f64, 16.0);
 
-    // Everything but the value and its clock reading, over and above what names the place.
+    // The record's size without the value and its timestamp. The record's key is not counted.
     let mut metadata = None;
     let wanted = key(7);
     let found = nodes[0].store.scan(b"K", b"K", &mut |path, record| {
@@ -148,24 +149,24 @@ pub(crate) fn sync() {
         }
         std::ops::ControlFlow::Continue(())
     });
-    found.expect("it reads");
-    print("metadata-bytes-per-stable-key", metadata.expect("the key is there") as f64, 12.0);
+    found.expect("cannot read the store");
+    at_most("metadata-bytes-per-stable-key", metadata.expect("the key is missing") as f64, 12.0);
 }
 
-/// With syncs as long as this disk takes now, and with syncs of a tenth of a millisecond, by which the bar is defined:
-/// disks differ, and one that others use as well takes longer.
+/// Measures durable writes twice: with this disk's syncs, and with simulated syncs of 0.1 ms. The target is defined for
+/// the latter, because disks differ and shared ones are slower.
 pub(crate) fn durable_puts() {
-    let open = |folder: &Path| server::engine::open(EngineKind::Fjall, folder).expect("an empty folder opens");
-    let (folder, other) = (tempfile::tempdir().expect("a folder"), tempfile::tempdir().expect("a folder"));
-    print("durable-puts-per-s-64-writers", puts_per_s(open(folder.path())), 100_000.0);
+    let open = |folder: &Path| server::engine::open(EngineKind::Fjall, folder).expect("cannot open the engine");
+    let [folder, other] = [(); 2].map(|()| tempfile::tempdir().expect("cannot create a temporary directory"));
+    at_least("durable-puts-per-s-64-writers", puts_per_s(open(folder.path())), 100_000.0);
     println!("fdatasync-us\t{:.1}\t-\t-", fdatasync_us(folder.path()));
     let timed = Arc::new(Timed { engine: open(other.path()), syncs: AtomicU64::new(0), syncs_ns: AtomicU64::new(0) });
-    print("durable-puts-per-s-64-writers-at-100-us", puts_per_s(Arc::clone(&timed) as Arc<dyn Engine>), 100_000.0);
+    at_least("durable-puts-per-s-64-writers-at-100-us", puts_per_s(Arc::clone(&timed) as Arc<dyn Engine>), 100_000.0);
     let [syncs, syncs_ns] = [&timed.syncs, &timed.syncs_ns].map(|counter| counter.load(Relaxed) as f64);
     println!("sync-us\t{:.1}\t-\t-", syncs_ns / syncs / 1_000.0);
 }
 
-/// An engine that waits for a tenth of a millisecond where it would sync.
+/// An engine that sleeps for about 0.1 ms instead of syncing.
 struct Timed {
     engine: Arc<dyn Engine>,
     syncs: AtomicU64,
@@ -206,19 +207,20 @@ impl Engine for Timed {
     }
 }
 
-/// Writes by 64 clients, each of which waits until its own is on disk, through one core and the server's disk thread.
+/// The write rate of 64 clients that each wait for durability, through one core and the server's disk thread.
 fn puts_per_s(records: Arc<dyn Engine>) -> f64 {
     const WRITERS: u64 = 64;
     const SECONDS: u64 = 3;
     let (progress, progressed) = channel();
     let on_progress = Box::new(move |_, news| {
-        let _ = progress.send(news); // nobody asks any more once the time is up
+        let _ = progress.send(news); // the receiver is gone once the time is up
     });
-    let disk = Disk::start(records, Durability::Always, on_progress).expect("it starts");
+    let disk = Disk::start(records, Durability::Always, on_progress).expect("cannot start the disk thread");
     let mut store = disk.view(0);
     let id = node(0);
     let actor = Actor { node: id, incarnation: Incarnation(1) };
-    let mut core = Core::new(actor, Settings::default(), [partition()].into_iter(), &store).expect("it reads");
+    let mut core =
+        Core::new(actor, Settings::default(), [partition()].into_iter(), &store).expect("cannot read the store");
     let began = Instant::now();
     let now = || Now { mono_ms: began.elapsed().as_millis() as u64, wall_ms: 1_767_225_600_000 };
     let mut actions = Vec::new();
@@ -234,7 +236,7 @@ fn puts_per_s(records: Arc<dyn Engine>) -> f64 {
             let request = Request { quorum: Quorum::of(1), ..Request::new(partition(), key(n), operation) };
             core.handle(now(), Event::Client(RequestId(asked), request), &store, &mut actions);
             free += take(&mut actions, &mut store);
-            // A turn takes so many at most: one half is on its way to the disk while the other is worked on.
+            // Submit every 32 writes, so that one half is being written while the other is processed.
             if asked.is_multiple_of(32) {
                 store.next_piece().into_iter().for_each(Piece::submit);
             }
@@ -261,7 +263,7 @@ fn puts_per_s(records: Arc<dyn Engine>) -> f64 {
     done as f64 / began.elapsed().as_secs_f64()
 }
 
-/// Stages what is to be written; says how many were answered.
+/// Stages the batches, and returns the number of answers.
 fn take(actions: &mut Vec<Action>, store: &mut server::disk::DiskView) -> u64 {
     let mut answered = 0;
     for action in actions.drain(..) {
@@ -276,12 +278,12 @@ fn take(actions: &mut Vec<Action>, store: &mut server::disk::DiskView) -> u64 {
 
 /// The median time of a small append and its fdatasync.
 fn fdatasync_us(folder: &Path) -> f64 {
-    let mut file = std::fs::File::create(folder.join("append")).expect("a file");
+    let mut file = std::fs::File::create(folder.join("append")).expect("cannot create a file");
     let mut times: Vec<f64> = (0..200)
         .map(|_| {
             let start = Instant::now();
-            file.write_all(&[7; 256]).expect("there is room");
-            file.sync_data().expect("it syncs");
+            file.write_all(&[7; 256]).expect("cannot write the file");
+            file.sync_data().expect("cannot sync the file");
             start.elapsed().as_secs_f64() * 1e6
         })
         .collect();

@@ -1,10 +1,9 @@
-//! Placement without an operator: when members have joined, one node plans and commits a layout in which all bear the
-//! same.
+//! Automatic placement: after members join, one node plans and commits a layout with equal shares.
 //!
-//! Up to `N` members there is nothing to plan, as each owns everything. Beyond, rendezvous hashing alone would leave the
-//! heaviest of 24 nodes a sixth more than its share. Who commits is the *claimant*, as in riak_core; here it is not
-//! elected, and nothing depends on there being only one: two leave sibling layouts as two operators do, and both come to
-//! the same plan from those.
+//! With up to `N` members each owns everything and no plan is needed. Beyond that, rendezvous hashing alone would give
+//! the most loaded of 24 nodes a sixth more than its share. The committing node is the *claimant*, as in riak_core. It
+//! is not elected and need not be unique: two claimants leave sibling layouts, as two operators do, and both derive the
+//! same plan from those.
 
 use std::collections::BTreeSet;
 
@@ -14,15 +13,16 @@ use crate::id::NodeId;
 use crate::layout::{Layout, PartitionSet, equal_shares};
 
 impl Cluster {
-    /// The same, giving those who join their exact share with the fewest moves, as long as no operator has committed a
-    /// layout. Every node of the cluster should: any may be the one to do it. Without it shares are as equal as rendezvous
-    /// hashing makes them.
+    /// Enables automatic layouts, which give joining nodes their exact share with the fewest moves.
+    ///
+    /// They stop once an operator commits a layout. Enable them on every node, since any may become the claimant.
+    /// Without them, shares are as even as rendezvous hashing makes them.
     #[must_use]
     pub fn with_automatic_layouts(self) -> Self {
         Self { commits_by_itself: true, ..self }
     }
 
-    /// Commits equal shares if they are due, and this node is the one to.
+    /// Commits a layout of equal shares if one is due and this node is the claimant.
     pub(super) fn share_out(&mut self, now_ms: u64, out: &mut Vec<ClusterAction>) {
         if self.commits_by_itself && self.members.layouts.are_automatic() && self.is_claimant() && self.is_layout_due()
         {
@@ -32,8 +32,8 @@ impl Cluster {
         }
     }
 
-    /// The first that answers of those who hold something. Not on the smaller side of a cut: an operator may be at work
-    /// on the other.
+    /// The claimant is the first live member that holds data. The minority side of a netsplit has none, because an
+    /// operator may be changing the layout on the other side.
     fn is_claimant(&self) -> bool {
         let nothing = PartitionSet::none();
         let holds = |node: &&NodeId| self.members.nodes.get(node).is_some_and(|member| member.filled != nothing);
@@ -46,13 +46,13 @@ impl Cluster {
         let current: BTreeSet<NodeId> = members.current().map(|(node, _)| *node).collect();
         let addresses: BTreeSet<_> = members.current().map(|(_, member)| member.peer_address).collect();
         if addresses.len() < current.len() {
-            // One is about to say that it takes the other's place, and with that its share.
+            // One member is about to replace the other and take over its share.
             return false;
         }
         let mut layouts = members.layouts.iter().map(|(_, layout)| layout);
         let Some(first) = layouts.next() else { return current.len() > usize::from(members.replicas) };
         let bearers: BTreeSet<NodeId> = first.roles.keys().filter_map(|node| members.successor(*node)).collect();
-        // Two claimants who do not hear each other would replace each other's equal siblings for ever.
+        // Two claimants that cannot hear each other would replace each other's equal siblings forever.
         let is_to_go = |sibling: &Layout| sibling != first || self.view.alive == current;
         bearers != current || first.roles.len() != current.len() || layouts.any(is_to_go)
     }

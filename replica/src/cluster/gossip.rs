@@ -9,7 +9,7 @@ use crate::id::{Incarnation, NodeId};
 use crate::layout::{Member, Members};
 
 impl Cluster {
-    /// Gossip has come in.
+    /// Handles gossip from another node.
     pub fn receive(&mut self, from: NodeId, gossip: Gossip, now_ms: u64, out: &mut Vec<ClusterAction>) {
         if !gossip.is_sound() {
             return;
@@ -17,7 +17,7 @@ impl Cluster {
         self.heard(from, now_ms, out);
         match gossip {
             Gossip::Beat { digest, hears_you } => {
-                // That a node is not heard which did not speak says nothing of the way to others.
+                // If this node stalled, a peer that did not hear it is no evidence of a failed link.
                 let counts = hears_you || !self.health.is_bad(now_ms);
                 let contact = self.contacts.get_mut(&from).filter(|contact| contact.hears_me != hears_you && counts);
                 if let Some(contact) = contact {
@@ -30,7 +30,8 @@ impl Cluster {
                 }
             }
             Gossip::List(mut list) => {
-                // Whoever is told of a later run of its own steps past that: nobody else may take the room for it.
+                // A node that hears of a later incarnation of itself must step past it, so third parties may not use up
+                // the range.
                 let leaves_room =
                     |it: &Member| it.incarnation.0 < Incarnation::LAST.0 / 2 && it.version < LAST_VERSION / 2;
                 list.nodes.retain(|node, member| *node == from || leaves_room(member));
@@ -48,9 +49,9 @@ impl Cluster {
         }
     }
 
-    /// Takes out whoever says that he has taken the place of a node that is heard here; says of which one. If another member
-    /// has believed him, so does this one: all have to come to one list. (The story: anybody who reached the peer port had
-    /// only to say so, and healthy nodes were sent away one after the other.)
+    /// Removes entries that claim to replace a node that is alive here, and returns one such node. Otherwise any
+    /// process that reaches the peer port could evict healthy nodes. A claim that another member has accepted is kept,
+    /// because all member lists must converge.
     fn drop_usurpers(&self, from: NodeId, list: &mut Members) -> Option<NodeId> {
         let mut doubted = None;
         let is_member = self.members.current().any(|(node, _)| *node == from);
@@ -72,23 +73,24 @@ impl Cluster {
         }
         let own = self.members.nodes.get(&self.me).cloned();
         let theirs_of_me = list.nodes.get(&self.me).map(|member| (member.incarnation, member.peer_address));
-        // A node with an old copy of its disk does not know of all.
+        // A node restored from an old disk may not know every node that it replaced.
         let replaced = list.nodes.get(&self.me).map(|member| member.replaces.clone()).unwrap_or_default();
         let mut changed = self.members.merge(&list);
         if let Some(mut own) = own {
-            // The same run at another address is that of a copy. The address then tells where the two go on.
+            // The same incarnation at another address is a copy of this node. The address picks each copy's next
+            // incarnation.
             let is_not_mine = |(run, address): &(Incarnation, SocketAddr)| {
                 *run > own.incarnation || (*run == own.incarnation && *address != own.peer_address)
             };
             if let Some((later, _)) = theirs_of_me.filter(is_not_mine) {
-                // At every meeting another step: two addresses that give the same once do not give it again.
+                // The step differs at each meeting, so two addresses that collide once do not keep colliding.
                 let chance = hash_of(format!("{} {}", own.peer_address, later.0).as_bytes());
                 own.incarnation = later.next(0, chance);
                 out.push(ClusterAction::Reincarnate(own.incarnation));
             }
             own.replaces.extend(replaced);
             own.replaces.extend(self.members.before_at(self.me, own.peer_address, self.joined_in));
-            // Whoever has this address from now on, has it after this node.
+            // A later member at this address is this node's successor, not its predecessor.
             self.joined_in = self.joined_in.min(own.incarnation);
             let known = self.members.nodes.get(&self.me).map_or(0, |member| member.version);
             if self.members.nodes.get(&self.me) != Some(&own) {

@@ -10,30 +10,30 @@ use crate::id::{ClusterId, Incarnation, NodeId};
 use crate::layout::{Member, Members, View};
 use crate::placement::Plan;
 
-/// No entry of a member list is ever changed so often.
+/// An upper bound that no member entry's version reaches.
 pub(super) const LAST_VERSION: u64 = u64::MAX / 2;
 
-/// Between the membership machines of two nodes.
+/// A message between the membership state machines of two nodes.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Gossip {
-    /// I am there.
+    /// A heartbeat.
     Beat {
-        /// Of my list.
+        /// The digest of the sender's member list and metadata.
         digest: u64,
-        /// Have I heard you of late? What you send me is lost otherwise.
+        /// Whether the sender has heard the receiver recently. If not, the receiver's messages are being lost.
         hears_you: bool,
     },
-    /// This is my list.
+    /// The sender's member list.
     List(Box<Members>),
-    /// For the detector.
+    /// A message for the failure detector.
     Detector(Vec<u8>),
-    /// What this cluster's nodes have decided, as far as I know.
+    /// The sender's cluster metadata.
     Decided(ClusterId, Box<Decisions>),
 }
 
 impl Gossip {
-    /// Could this be so? Whoever was told of a run of his own that comes after all others could begin no other after
-    /// it.
+    /// Returns whether incarnations and versions are in range. A node that was told of the greatest possible
+    /// incarnation of itself could never start another.
     #[must_use]
     pub fn is_sound(&self) -> bool {
         match self {
@@ -47,28 +47,27 @@ impl Gossip {
     }
 }
 
-/// What the membership machine wants done.
+/// An action that the membership state machine requires of its driver.
 #[derive(Clone, Debug)]
 pub enum ClusterAction {
-    /// Send this to a node.
+    /// Send this message to a node.
     Send(NodeId, Gossip),
-    /// This address belongs to a node of the cluster: keep a connection to it.
+    /// Keep a connection to this member at this address.
     Connect(NodeId, SocketAddr),
-    /// The picture has changed: hand it to every replica core, and keep the list.
+    /// The view has changed. Pass it to every core, and store the member list.
     View(Arc<View>),
-    /// Somebody knows a later run of this node than this one: it was restored from a copy. Restart the cores
-    /// under this incarnation, once it is on disk.
+    /// A peer knows a later incarnation of this node, which was therefore restored from a copy. Store this new
+    /// incarnation, then restart the cores under it.
     Reincarnate(Incarnation),
-    /// Something was decided, here or elsewhere: keep it, and live by it.
+    /// The cluster metadata has changed, here or elsewhere. Store and apply it.
     Decided(Arc<Decisions>),
-    /// This node has [by itself](Cluster::with_automatic_layouts) committed this plan: for the log.
+    /// This node has [automatically](crate::Cluster::with_automatic_layouts) committed this plan. For logging.
     SharedOut(Box<Plan>),
-    /// This node tells that another has taken the place of one that answers here. It was not believed; if the one is
-    /// really gone, it will be.
+    /// A peer claimed that a node was replaced which is alive here. The claim is rejected until that node is silent.
     Doubted {
-        /// Who tells it.
+        /// The peer that sent the claim.
         by: NodeId,
-        /// Who answers.
+        /// The node that is still alive.
         replaced: NodeId,
     },
 }

@@ -5,10 +5,10 @@ use crate::cluster::{Cluster, SILENCE_MS};
 use crate::detector::{Detector, Opinion, Word};
 use crate::id::NodeId;
 
-/// After how long a silence a node is skipped that others hear: its link has failed.
+/// The silence after which a node is skipped although others hear it: the link has failed.
 const LINK_SILENCE_MS: u64 = 2_500;
 
-/// What is known of the way to another node and back.
+/// The state of the link to another node, in both directions.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Contact {
     heard_at_ms: u64,
@@ -16,23 +16,22 @@ pub(super) struct Contact {
 }
 
 impl Cluster {
-    /// There is a connection to a node now, which perhaps has never heard of this one.
+    /// Handles a new connection to a node, which may not know this one yet.
     pub fn linked(&mut self, node: NodeId, now_ms: u64, out: &mut Vec<ClusterAction>) {
         out.push(ClusterAction::Send(node, self.beat(node, now_ms)));
         out.push(ClusterAction::Send(node, Gossip::List(Box::new(self.members.clone()))));
     }
 
-    /// A node was heard, by whatever message.
+    /// Records that a message of any kind has arrived from a node.
     pub fn heard(&mut self, from: NodeId, now_ms: u64, out: &mut Vec<ClusterAction>) {
         let before = self.contacts.get(&from).copied();
         let hears_me = before.is_some_and(|contact| contact.hears_me);
         self.contacts.insert(from, Contact { heard_at_ms: now_ms, hears_me });
         if before.is_none_or(|contact| !self.is_heard(from, contact, now_ms)) {
-            // It waits for that word to count this node.
+            // The peer needs this heartbeat to count this node as alive.
             out.push(ClusterAction::Send(from, self.beat(from, now_ms)));
         }
-        // One that does not count any more is told when it says that its list is another one, and not at every word of
-        // it.
+        // A removed or replaced node gets the list only when its digest differs, not on every message.
         let counts = || self.members.current().any(|(node, _)| *node == from);
         if before.is_none() || (hears_me && !self.view.alive.contains(&from) && counts()) {
             out.push(ClusterAction::Send(from, Gossip::List(Box::new(self.members.clone()))));
@@ -40,7 +39,7 @@ impl Cluster {
         }
     }
 
-    /// The connection to a node is gone, or the one from it.
+    /// Handles the loss of the connection to or from a node.
     pub fn lost(&mut self, node: NodeId, now_ms: u64, out: &mut Vec<ClusterAction>) {
         self.contacts.remove(&node);
         self.publish(now_ms, out);
@@ -56,8 +55,8 @@ impl Cluster {
         out.extend(words.into_iter().map(|(to, word)| ClusterAction::Send(to, Gossip::Detector(word))));
     }
 
-    /// Was the node heard of late? Longer silences are borne of one that others hear, and by a node that runs badly
-    /// itself.
+    /// Returns whether the node was heard recently. The timeout is longer if others hear the node, or if this node has
+    /// stalled.
     pub(super) fn is_heard(&self, node: NodeId, contact: Contact, now_ms: u64) -> bool {
         let usual_ms = match self.detector.opinion(node) {
             Opinion::Alive => LINK_SILENCE_MS,
@@ -66,7 +65,7 @@ impl Cluster {
         now_ms.saturating_sub(contact.heard_at_ms) < usual_ms * self.health.stretch_percent() / 100
     }
 
-    /// Every [`HEARTBEAT_MS`].
+    /// Sends heartbeats and checks timeouts. Call it every [`HEARTBEAT_MS`](crate::HEARTBEAT_MS).
     pub fn tick(&mut self, now_ms: u64, out: &mut Vec<ClusterAction>) {
         let deaf_ms = self.health.tick(now_ms);
         for contact in self.contacts.values_mut() {

@@ -8,16 +8,16 @@ use crate::cluster_metadata::{Decisions, Undecided};
 use crate::id::NodeId;
 
 impl Cluster {
-    /// What is decided.
+    /// Returns the cluster metadata.
     #[must_use]
     pub fn decisions(&self) -> &Decisions {
         &self.decisions
     }
 
-    /// Decides something, or that nothing is decided any more, for the whole cluster.
+    /// Sets a cluster-wide value, or deletes it if `value` is `None`.
     ///
     /// # Errors
-    /// [`Undecided`] if it cannot be.
+    /// [`Undecided`] if a size limit would be exceeded.
     pub fn decide(&mut self, name: &[u8], value: Option<&[u8]>, out: &mut Vec<ClusterAction>) -> Result<(), Undecided> {
         self.decisions.decide(self.actor(), name, value)?;
         self.have_decided(out);

@@ -1,4 +1,4 @@
-//! Changes of the layout: staged on this node, proposed as one plan, and committed only as that.
+//! Layout changes: staged on this node, proposed as one plan, and committed by that plan's id.
 
 use crate::cluster::Cluster;
 use crate::cluster::interface::ClusterAction;
@@ -6,49 +6,49 @@ use crate::id::NodeId;
 use crate::layout::{Layout, LayoutChange, Proposal, Refused, check, propose};
 
 impl Cluster {
-    /// What is staged here: on this node, as long as it runs.
+    /// Returns the changes staged on this node. They do not survive a restart.
     #[must_use]
     pub fn staged(&self) -> &[LayoutChange] {
         &self.staged
     }
 
-    /// Notes a change of the layout, to be [proposed](Self::propose) and committed with the others.
+    /// Stages a layout change, to be [proposed](Self::propose) and committed with the others.
     ///
     /// # Errors
-    /// [`Refused`] if it cannot be.
+    /// [`Refused`] if the change is invalid.
     pub fn stage(&mut self, change: LayoutChange) -> Result<(), Refused> {
         check(&change, &self.members, &self.view.alive)?;
         let node_of = |change: &LayoutChange| match change {
             LayoutChange::Role(node, _) | LayoutChange::Leave(node) | LayoutChange::Remove(node) => Some(*node),
             LayoutChange::Replicas(_) => None,
         };
-        // The last word on a node, and on the number of replicas, counts.
+        // A later change replaces an earlier one for the same node, or for the number of replicas.
         self.staged.retain(|other| node_of(other) != node_of(&change));
         self.staged.push(change);
         Ok(())
     }
 
-    /// Forgets what is staged.
+    /// Discards the staged changes.
     pub fn revert(&mut self) {
         self.staged.clear();
     }
 
-    /// What committing would do: who owns what then, and what moves. Changes nothing.
+    /// Computes the owners and moves that a commit would cause, without changing anything.
     ///
     /// # Errors
-    /// [`Refused`] if it cannot be done.
+    /// [`Refused`] if the staged changes cannot be applied.
     pub fn propose(&self) -> Result<Proposal, Refused> {
-        // What could be staged then may not be committed now: a node may be back.
+        // Check again: a node staged for removal may have returned.
         self.staged.iter().try_for_each(|change| check(change, &self.members, &self.view.alive))?;
         let mut proposal = propose(&self.members, &self.staged)?;
         let silent = |node: &NodeId| self.members.nodes.get(node).filter(|_| !self.view.alive.contains(node));
         proposal.plan.violations.extend(self.staged.iter().filter_map(|change| match change {
             LayoutChange::Leave(node) => Some(format!(
-                "{} does not answer: it hands over what it has when it is back (REMOVE is for one that will not be)",
+                "{} does not answer: it hands over its partitions when it returns (stage REMOVE if it never will)",
                 silent(node)?.name
             )),
             LayoutChange::Remove(node) => Some(format!(
-                "{} is taken for dead: if it is only cut off, the cluster loses what it alone has taken since",
+                "{} is taken for dead: if it is only cut off, the writes that only it holds will be lost",
                 silent(node)?.name
             )),
             _ => None,
@@ -56,10 +56,10 @@ impl Cluster {
         Ok(proposal)
     }
 
-    /// Commits what was proposed as `id`. Old owners serve until the new ones hold everything.
+    /// Commits the proposal with this `id`. Old owners serve until the new ones have bootstrapped.
     ///
     /// # Errors
-    /// [`Refused::OtherPlan`] if that is not what would be proposed now.
+    /// [`Refused::OtherPlan`] if the current proposal has another id, or any error of [`Self::propose`].
     pub fn commit(&mut self, id: u64, now_ms: u64, out: &mut Vec<ClusterAction>) -> Result<(), Refused> {
         let proposal = self.propose()?;
         if proposal.id != id {
@@ -70,7 +70,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// Puts a layout in place of those that hold, and tells everybody.
+    /// Replaces the current layouts with this one, and gossips it.
     pub(super) fn live_by(&mut self, layout: Layout, now_ms: u64, out: &mut Vec<ClusterAction>) {
         self.members.commit(self.actor(), layout);
         self.changed = true;

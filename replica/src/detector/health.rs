@@ -1,17 +1,16 @@
-//! The health of the observer (Lifeguard: Dadgar, Phillips, Currey 2018): one that gets to run late is the last to
-//! judge others.
+//! Local health (Lifeguard: Dadgar, Phillips, Currey 2018): a node that stalls is slower to suspect others.
 //!
-//! Its own ticks tell: one that comes late says that this node did not listen meanwhile. What it did not hear then is
-//! nobody's silence, and for a while afterwards it waits longer before it doubts anybody.
+//! A late tick shows that this node was not listening. That time does not count as any peer's silence, and timeouts
+//! stay longer for a while afterwards.
 
 use crate::detector::{HEARTBEAT_MS, MAX_STRETCH_PERCENT};
 
-/// A tick that comes so late says that this node did not listen.
+/// A tick that is this late counts as a stall.
 const LATE_MS: u64 = HEARTBEAT_MS;
-/// What each missed beat adds to the patience, and each one that comes in time takes away again.
+/// The increase of timeouts per missed tick, and their decrease per punctual one.
 const STRETCH_PERCENT: u64 = 25;
 
-/// How well the observer itself runs.
+/// Tracks stalls of the local node.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Health {
     ticked_at_ms: Option<u64>,
@@ -23,7 +22,7 @@ impl Health {
         Self { ticked_at_ms: None, stretch_percent: 100 }
     }
 
-    /// Notes a tick; says for how long this node did not listen before it.
+    /// Records a tick, and returns the length of the stall before it.
     pub(crate) fn tick(&mut self, now_ms: u64) -> u64 {
         let due_ms = self.ticked_at_ms.map_or(now_ms, |at_ms| at_ms + HEARTBEAT_MS);
         self.ticked_at_ms = Some(now_ms);
@@ -37,12 +36,12 @@ impl Health {
         0
     }
 
-    /// Has it run late of late, so that others may have missed it?
+    /// Returns whether this node has stalled recently, so that peers may have missed its heartbeats.
     pub(crate) fn is_bad(&self, now_ms: u64) -> bool {
         self.stretch_percent > 100 || self.ticked_at_ms.is_some_and(|at_ms| now_ms >= at_ms + HEARTBEAT_MS + LATE_MS)
     }
 
-    /// So much of the usual time everything takes.
+    /// The current scale of timeouts, in percent.
     pub(crate) fn stretch_percent(&self) -> u64 {
         self.stretch_percent
     }

@@ -1,6 +1,7 @@
-//! SWIM (Das, Gupta, Motivala 2002) by [foca](https://docs.rs/foca): each node asks one other per period, has three
-//! more ask if that one is silent, and what was found out travels with the questions. A node's cost does not grow with
-//! the cluster.
+//! SWIM (Das, Gupta, Motivala 2002), implemented by [foca](https://docs.rs/foca).
+//!
+//! Each node probes one other per period, and asks three more to probe it if it is silent. Updates are piggybacked on
+//! the probes. The cost per node does not grow with the cluster.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -18,29 +19,28 @@ use crate::detector::{Detector, Opinion, Word};
 use crate::digest::hash_of;
 use crate::id::{Incarnation, NodeId};
 
-/// Each node asks another one once per period.
+/// The probe period.
 const PERIOD: Duration = Duration::from_millis(500);
-/// After this, others are asked to ask.
+/// The timeout of a direct probe, after which indirect probes start.
 const DIRECT: Duration = Duration::from_millis(200);
-/// So long whoever answered nobody may say that it is there after all.
+/// The time that a suspected node has to refute the suspicion.
 const SUSPICION: Duration = Duration::from_millis(1_000);
-/// What was found out is handed on so often, also when nothing is asked.
+/// The interval at which updates are gossiped, even without probes.
 const HAND_ON: Duration = Duration::from_millis(250);
-/// Those that were given up are asked so often whether they are back.
+/// The interval at which dead nodes are contacted again.
 const ASK_AGAIN: Duration = Duration::from_millis(2_000);
-/// The greatest word.
+/// The maximum size of a message.
 const WORD_BYTES: usize = 1_400;
-/// With more doubts than this under way somebody is making up nodes: further ones are dropped.
+/// The maximum number of pending timers. More indicate invented nodes, and further suspicions are dropped.
 const TIMERS: usize = 16_384;
-/// So many words may come between two ticks, and as many from each member as [`WORDS_PER_MEMBER`]: two nodes that are told
-/// nonsense of each other answer every word at once, for ever.
+/// The number of messages accepted between two ticks, plus [`WORDS_PER_MEMBER`] for each member. Without a limit, two
+/// nodes with false information about each other would exchange messages forever.
 const WORDS: usize = 32;
 const WORDS_PER_MEMBER: usize = 4;
-/// Of so many processes more than there are members may be heard; then words are passed over until this node starts
-/// again.
+/// The maximum number of known processes beyond the members. Above it, messages are ignored until this node restarts.
 const STRANGERS: usize = 1_024;
 
-/// A process: one run of a node, and how often it had to say that it is not dead.
+/// A SWIM identity: an incarnation of a node, and how often it has returned after being declared dead.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct Process {
     node: NodeId,
@@ -66,7 +66,7 @@ impl Identity for Process {
 
 type Machine = Foca<Process, PostcardCodec, SmallRng, NoCustomBroadcast>;
 
-/// What foca wants done.
+/// The messages and timers that foca requests.
 #[derive(Default)]
 struct Wishes {
     words: Vec<Word>,
@@ -85,17 +85,17 @@ impl Runtime<Process> for Wishes {
     }
 }
 
-/// The detector.
+/// The default failure detector, which uses the SWIM protocol.
 pub struct Swim {
     foca: Machine,
     config: Config,
     watched: BTreeMap<NodeId, Incarnation>,
-    /// By when they are due, and in which order they came.
+    /// Keyed by due time, then by order of submission.
     timers: BTreeMap<(u64, u64), Timer<Process>>,
     next_timer: u64,
-    /// Words since the last tick.
+    /// Messages received since the last tick.
     heard: usize,
-    /// When those that were given up are asked next, if they are all there are.
+    /// The next time to contact dead nodes, if no other member is alive.
     ask_again_at_ms: u64,
 }
 
@@ -106,7 +106,7 @@ impl fmt::Debug for Swim {
 }
 
 impl Swim {
-    /// The detector of one run of a node. Whom it asks when follows from that alone.
+    /// Creates the detector for one incarnation of a node. Its probe order depends only on these arguments.
     #[must_use]
     pub fn new(me: NodeId, run: Incarnation) -> Self {
         let every = |frequency, nodes| Some(PeriodicParams { frequency, num_members: nodes });
@@ -117,7 +117,7 @@ impl Swim {
             num_indirect_probes: few,
             max_transmissions: NonZeroU8::MIN.saturating_add(9),
             suspect_to_down_after: SUSPICION,
-            // A later run has another identity, and one that is back renews its own.
+            // A later incarnation has another identity, and a node that returns renews its own.
             remove_down_after: None,
             max_packet_size: NonZeroUsize::MIN.saturating_add(WORD_BYTES - 1),
             notify_down_members: true,
@@ -139,7 +139,7 @@ impl Swim {
         }
     }
 
-    /// Has foca do something, and what comes due by it.
+    /// Calls foca, then queues the timers and messages that it requests.
     fn with(
         &mut self,
         now_ms: u64,
@@ -147,10 +147,10 @@ impl Swim {
         work: impl FnOnce(&mut Machine, &mut Wishes) -> Result<(), foca::Error>,
     ) {
         let mut wishes = Wishes::default();
-        // What it cannot read, or is out of date, changes nothing.
+        // Undecodable and outdated input is ignored.
         let _ = work(&mut self.foca, &mut wishes);
         for (after, timer) in wishes.timers {
-            // Those that foca goes on by come again and again, and are few.
+            // The periodic timers that drive foca are few, and must not be dropped.
             let may_be_dropped = matches!(timer, Timer::ChangeSuspectToDown { .. } | Timer::RemoveDown(_));
             if !may_be_dropped || self.timers.len() < TIMERS {
                 self.next_timer += 1;
@@ -165,7 +165,7 @@ impl Detector for Swim {
     fn watch(&mut self, nodes: &mut dyn Iterator<Item = (NodeId, Incarnation)>, now_ms: u64, out: &mut Vec<Word>) {
         let own = self.foca.identity().clone();
         let mut watched: BTreeMap<_, _> = nodes.collect();
-        // It may have found out that this run needs another name.
+        // This node may have taken a new incarnation.
         let run = watched.remove(&own.node).filter(|run| *run > own.run);
         let before = std::mem::replace(&mut self.watched, watched);
         let news = self.watched.iter().filter(|(node, run)| before.get(node) != Some(run));
@@ -199,7 +199,7 @@ impl Detector for Swim {
             let config = self.config.clone();
             self.with(now_ms, out, |foca, _| foca.set_config(config));
         }
-        // Where nobody is left, foca asks nobody any more: two that gave each other up would never do so again.
+        // With no live member foca stops probing, so two nodes that declared each other dead would never reconnect.
         if self.foca.num_members() == 0 && now_ms >= self.ask_again_at_ms {
             self.ask_again_at_ms = now_ms + ASK_AGAIN.as_millis() as u64;
             let known: Vec<_> = self.foca.iter_membership_state().map(|it| it.id().clone()).collect();
@@ -209,7 +209,7 @@ impl Detector for Swim {
         }
         let later = self.timers.split_off(&(now_ms + 1, 0));
         let mut due: Vec<_> = std::mem::replace(&mut self.timers, later).into_values().collect();
-        // Those that are due together have an order of their own.
+        // Timers that are due together must fire in foca's order.
         due.sort();
         for timer in due {
             self.with(now_ms, out, |foca, wishes| foca.handle_timer(timer, wishes));

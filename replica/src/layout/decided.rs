@@ -1,9 +1,9 @@
-//! Layouts that operators have decided on: staged, planned, shown, and only then committed.
+//! Committed layouts, and the planning of changes to them.
 //!
-//! A committed layout is itself a causal value: it replaces the layouts that its operator's node knew. Two operators
-//! who commit on two sides of a cut leave two, side by side; both are honoured (see [`Replicas`](super::Replicas))
-//! until one more commit has seen them both. As long as no operator has committed one, placement is automatic: every
-//! member bears the same, by layouts that the cluster commits itself.
+//! A layout is a causal value: it replaces the layouts that the committing node knew. Commits on both sides of a
+//! netsplit leave sibling layouts, and both are honoured (see [`Replicas`](super::Replicas)) until a later commit has
+//! seen both. Until an operator commits a layout, placement is automatic: the cluster itself commits layouts with equal
+//! shares.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -16,60 +16,60 @@ use crate::id::{Actor, Dot, NodeId, PartitionId};
 use crate::layout::{Members, PartitionSet};
 use crate::placement::{MAX_CAPACITY, MAX_ZONE_BYTES, Owners, Plan, Role, plan};
 
-/// The most replicas of a partition.
+/// The maximum number of replicas of a partition.
 pub const MAX_REPLICAS: u8 = 9;
 
-/// A layout that has a word on this node, which there is not, and on no other, is no operator's. (Said so, it has the
-/// same bytes as any other, and nodes of earlier releases live by it.)
+/// Marks an automatic layout, whose `said_in` has only this nonexistent node. The marker needs no change of encoding,
+/// so nodes of earlier releases accept such a layout.
 const NOBODY: NodeId = NodeId(uuid::Uuid::nil());
 
-/// What was decided.
+/// An assignment of partitions to nodes, with the roles from which it was planned.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Layout {
-    /// How many replicas each partition has, if there are that many nodes.
+    /// The number of replicas of each partition, if there are that many nodes.
     pub replicas: u8,
-    /// The nodes that bear something, and what.
+    /// The zone and capacity of each node that owns partitions.
     pub roles: BTreeMap<NodeId, Role>,
-    /// In which round of decisions the role of each node, or that it has none, was said last: of two layouts that were
-    /// committed at once, the later word on each node counts.
+    /// The round in which each node's role was last set or cleared. Between sibling layouts, the later round wins for
+    /// each node.
     said_in: BTreeMap<NodeId, u64>,
-    /// The same of the number of replicas.
+    /// The round in which the number of replicas was last set.
     replicas_said_in: u64,
-    /// Nodes that will not come back: nobody waits for them any more.
+    /// Nodes that were removed permanently. No node waits for them.
     pub removed: BTreeSet<NodeId>,
-    /// Who owns what.
+    /// The owners of each partition.
     pub owners: Owners,
 }
 
-/// The layouts that hold: none, one, or several that were committed at the same time.
+/// The current layouts: none, one, or several that were committed concurrently.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Layouts(Siblings<Actor, Layout>);
 
 impl Layouts {
-    /// Those that hold, in an order that is the same everywhere, each with the commit it came by.
+    /// Iterates over the layouts with the dots of their commits, in the same order on every node.
     pub fn iter(&self) -> impl ExactSizeIterator<Item = (&Dot, &Layout)> + Clone + '_ {
         self.0.live().iter()
     }
 
-    /// Has no operator committed any? Then every member is to bear the same.
+    /// Returns whether no current layout was committed by an operator. All members then get equal shares.
     #[must_use]
     pub fn are_automatic(&self) -> bool {
         self.iter().all(|(_, layout)| layout.replicas_said_in == 0 && layout.said_in.keys().eq([&NOBODY]))
     }
 
-    /// How many commits are known.
+    /// Returns the number of known commits.
     #[must_use]
     pub fn commits(&self) -> u64 {
         self.0.context().iter().fold(0, |sum: u64, (_, counters)| sum.saturating_add(counters.len()))
     }
 
-    /// Have some been committed, and replaced again, that `before` had not heard of?
+    /// Returns whether a layout that `before` did not know has been committed and already replaced.
     pub(crate) fn skip_some_of(&self, before: &Self) -> bool {
         let news = self.0.context().minus(before.0.context());
         news.dots().any(|dot| self.0.dots().all(|live| *live != dot))
     }
 
-    /// Puts a layout in place of those that are here.
+    /// Replaces the current layouts with this one.
     pub(super) fn commit(&mut self, actor: Actor, layout: Layout) {
         let mut context = self.0.context().clone();
         let dot = Dot { actor, counter: context.max(&actor).saturating_add(1) };
@@ -77,52 +77,52 @@ impl Layouts {
         self.0 = Siblings::from_parts(DotFun::from_iter([(dot, layout)]), context);
     }
 
-    /// Takes over what others have committed; says whether that changed anything.
+    /// Merges another node's layouts, and returns whether anything changed.
     pub(super) fn merge(&mut self, other: &Self) -> bool {
-        // One commit is never two: whoever commits has an incarnation of its own.
+        // This cannot fail: each committer has its own incarnation, so no dot names two layouts.
         self.0.sync(&other.0).is_ok_and(|outcome| outcome.changed())
     }
 
-    /// Tells them apart: what is the same has the same digest.
+    /// A digest that is equal for equal sets of layouts.
     pub(super) fn digest(&self) -> u64 {
         let live: CausalContext<Actor> = self.0.dots().copied().collect();
         hash_of(&[self.0.context().to_bytes(), live.to_bytes()].concat())
     }
 }
 
-/// A change of the layout that an operator wants.
+/// A layout change that an operator stages.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Change {
-    /// The node bears this much from now on, and stands there.
+    /// Sets a node's zone and capacity.
     Role(NodeId, Role),
-    /// The node gives everything away, and stays a member.
+    /// The node hands over all its partitions and stays a member.
     Leave(NodeId),
-    /// The node is gone for good: what it had is copied from the others.
+    /// The node is gone permanently. Its partitions are copied from the other replicas.
     Remove(NodeId),
-    /// So many replicas of each partition.
+    /// Sets the number of replicas of each partition.
     Replicas(u8),
 }
 
-/// Why something about the layout was not done.
+/// The reason why a layout change was refused.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Refused {
-    /// There is no such number of replicas.
+    /// The number of replicas is out of range.
     Replicas(u8),
-    /// A capacity that cannot be.
+    /// The capacity is out of range.
     Capacity(u32),
-    /// A zone's name that cannot be.
+    /// The zone name is empty or too long.
     Zone(String),
     /// The node was removed and cannot come back under its id.
     Removed(NodeId),
-    /// A node would be removed that answers.
+    /// The node to remove is still alive.
     StillThere(NodeId),
-    /// Nobody would own anything.
+    /// No node would own any partition.
     NobodyLeft,
-    /// So many partitions would be held by nobody any more: what was in them would be gone.
+    /// This many partitions would lose their last copy.
     NobodyHolds(usize),
-    /// The plan is not what was shown: the cluster has changed since, or it never was.
+    /// The plan id is not the current one: the cluster has changed, or the id is wrong.
     OtherPlan {
-        /// What it would be now.
+        /// The id of the current plan.
         now: u64,
     },
 }
@@ -133,16 +133,16 @@ impl fmt::Display for Refused {
             Refused::Replicas(replicas) => write!(f, "{replicas} replicas: it has to be 1 to {MAX_REPLICAS}"),
             Refused::Capacity(capacity) => write!(f, "a capacity of {capacity}: it has to be 1 to {MAX_CAPACITY}"),
             Refused::Zone(zone) => write!(f, "a zone of {} bytes: it has to be 1 to {MAX_ZONE_BYTES}", zone.len()),
-            Refused::Removed(node) => write!(f, "{node} was removed: it can join again with an empty directory"),
+            Refused::Removed(node) => write!(f, "{node} was removed: it can rejoin with an empty data directory"),
             Refused::StillThere(node) => {
                 write!(f, "{node} answers: stage LEAVE, so that it hands over what it has, or stop it if it has left")
             }
             Refused::NobodyLeft => f.write_str("no node would own anything"),
             Refused::NobodyHolds(partitions) => {
-                write!(f, "nobody else holds {partitions} of the partitions: what was in them would be gone")
+                write!(f, "no other node holds {partitions} of the partitions: their data would be lost")
             }
             Refused::OtherPlan { now } => {
-                write!(f, "that is not the plan as it is now ({now:016x}): look at it again, and commit that")
+                write!(f, "that is not the plan as it is now ({now:016x}): review the current plan and commit its id")
             }
         }
     }
@@ -150,20 +150,20 @@ impl fmt::Display for Refused {
 
 impl std::error::Error for Refused {}
 
-/// What would come of what is staged.
+/// The result that committing the staged changes would have.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Proposal {
-    /// Names it: the same layout in place of the same ones has the same.
+    /// The plan id. It is equal when the same layout replaces the same layouts.
     pub id: u64,
-    /// What would be committed.
+    /// The layout to commit.
     pub layout: Layout,
-    /// What that means.
+    /// The resulting moves, load and warnings.
     pub plan: Plan,
-    /// How many partitions each node owns as things are.
+    /// The number of partitions that each node owns now.
     pub load_before: BTreeMap<NodeId, u32>,
 }
 
-/// What would be committed if `staged` was done to what holds now.
+/// Applies `staged` to the current layouts and plans the result.
 pub(crate) fn propose(members: &Members, staged: &[Change]) -> Result<Proposal, Refused> {
     let mut decided = together(members);
     decided.said_in.remove(&NOBODY);
@@ -210,15 +210,15 @@ pub(crate) fn propose(members: &Members, staged: &[Change]) -> Result<Proposal, 
     Ok(Proposal { id, layout, plan, load_before })
 }
 
-/// The layout in which every member bears the same, and to which least has to move.
+/// The layout with equal shares that needs the fewest moves.
 pub(crate) fn equal_shares(members: &Members) -> (Layout, Plan) {
     let roles = members.current().map(|(node, _)| (*node, Role::default())).collect();
     let plan = plan(&roles, members.replicas(), &members.targets());
     (Layout { roles, said_in: [(NOBODY, 0)].into(), owners: plan.owners.clone(), ..together(members) }, plan)
 }
 
-/// What several layouts say together; without any, that every member bears the same. Whoever has taken another's place
-/// has its role.
+/// Merges sibling layouts into one; with no layout, every member gets the default role. A replacement node inherits its
+/// predecessor's role.
 pub(super) fn together(members: &Members) -> Layout {
     let layouts: Vec<&Layout> = members.layouts.iter().map(|(_, layout)| layout).collect();
     let Some((first, others)) = layouts.split_first() else {
@@ -258,7 +258,7 @@ pub(super) fn together(members: &Members) -> Layout {
 }
 
 impl Layout {
-    /// What makes it this one.
+    /// The bytes that identify this layout.
     fn bytes(&self) -> Vec<u8> {
         let mut bytes = vec![self.replicas];
         bytes.extend_from_slice(&self.replicas_said_in.to_be_bytes());
@@ -280,7 +280,7 @@ impl Layout {
     }
 }
 
-/// Can this be staged?
+/// Checks whether a change can be staged.
 pub(crate) fn check(change: &Change, members: &Members, alive: &BTreeSet<NodeId>) -> Result<(), Refused> {
     let is_removed = |node: &NodeId| members.layouts.iter().any(|(_, layout)| layout.removed.contains(node));
     match change {

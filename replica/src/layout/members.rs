@@ -1,4 +1,4 @@
-//! Who belongs to the cluster: what each node says of itself, and what operators have decided.
+//! The member list: each node's own entry, and the committed layouts.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -11,7 +11,7 @@ use crate::layout::Replicas;
 use crate::layout::decided::{self, Layout, Layouts};
 use crate::placement::{Owners, Role, score};
 
-/// How many replicas of each partition a new cluster has.
+/// The number of replicas of each partition in a new cluster.
 pub const DEFAULT_REPLICAS: u8 = 3;
 
 /// A set of partitions.
@@ -19,26 +19,26 @@ pub const DEFAULT_REPLICAS: u8 = 3;
 pub struct PartitionSet(Vec<u64>);
 
 impl PartitionSet {
-    /// No partition.
+    /// Returns the empty set.
     #[must_use]
     pub fn none() -> Self {
         Self(vec![0; usize::from(PARTITIONS) / 64])
     }
 
-    /// Every partition.
+    /// Returns the set of all partitions.
     #[must_use]
     pub fn all() -> Self {
         Self(vec![u64::MAX; usize::from(PARTITIONS) / 64])
     }
 
-    /// Is it in the set?
+    /// Returns whether the set contains the partition.
     #[must_use]
     pub fn contains(&self, partition: PartitionId) -> bool {
         let word = self.0.get(usize::from(partition.number()) / 64);
         word.is_some_and(|word| word >> (partition.number() % 64) & 1 == 1)
     }
 
-    /// Adds or removes a partition; says whether that changed anything.
+    /// Adds or removes a partition, and returns whether the set changed.
     pub fn set(&mut self, partition: PartitionId, to: Presence) -> bool {
         let Some(word) = self.0.get_mut(usize::from(partition.number()) / 64) else { return false };
         let (before, bit) = (*word, 1 << (partition.number() % 64));
@@ -58,65 +58,64 @@ impl PartitionSet {
     }
 }
 
-/// In a set, or out of it.
+/// Membership of a partition in a [`PartitionSet`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Presence {
-    /// In.
+    /// In the set.
     In,
-    /// Out.
+    /// Not in the set.
     Out,
 }
 
-/// What a node says of itself.
+/// A node's entry in the member list. Only that node writes it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Member {
-    /// What people call it.
+    /// The node's name.
     pub name: String,
-    /// Where other nodes reach it.
+    /// The address for other nodes.
     pub peer_address: SocketAddr,
-    /// Where clients reach it.
+    /// The address for clients.
     pub client_address: SocketAddr,
-    /// Its current run.
+    /// The current incarnation.
     pub incarnation: Incarnation,
     /// Grows whenever the node changes this entry.
     pub version: u64,
-    /// The partitions of which it holds everything.
+    /// The partitions of which the node holds a complete copy.
     pub filled: PartitionSet,
-    /// Partitions of which it held everything until it set its records aside as damaged, and has not been filled since:
-    /// it does not know what was in them.
+    /// Partitions whose complete copy the node set aside as damaged, and has not bootstrapped again. It does not know
+    /// what they held.
     pub lost: PartitionSet,
-    /// Nodes whose place it has taken: they had its address before, and will not come back.
+    /// The nodes that this one replaced. They had its address before, and will not return.
     pub replaces: BTreeSet<NodeId>,
 }
 
 /// The member list.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Members {
-    /// Which cluster it is the list of.
+    /// The cluster that this list belongs to.
     pub cluster: ClusterId,
-    /// How many replicas each partition has, if there are that many nodes, and no layout says otherwise.
+    /// The number of replicas of each partition, if there are that many nodes and no layout sets it.
     pub replicas: u8,
     /// Every node that ever joined.
     pub nodes: BTreeMap<NodeId, Member>,
-    /// What operators have decided.
+    /// The committed layouts.
     pub layouts: Layouts,
 }
 
 impl Members {
-    /// A cluster that begins.
+    /// Creates a list without a cluster id or a layout.
     #[must_use]
     pub fn new(replicas: u8, nodes: BTreeMap<NodeId, Member>) -> Self {
         Self { cluster: ClusterId::default(), replicas, nodes, layouts: Layouts::default() }
     }
 
-    /// Is it the list of a node that has not found yet whom it is to join? That it knows of nobody who has something says
-    /// nothing then.
+    /// Returns whether this node has yet to join a cluster. Its list then says nothing about which nodes hold data.
     #[must_use]
     pub fn are_yet_to_join(&self) -> bool {
         self.cluster.0.is_none()
     }
 
-    /// The nodes that count: those nobody has replaced, and not every layout that holds has removed.
+    /// Iterates over the current members: those that were neither replaced nor removed by every current layout.
     pub fn current(&self) -> impl Iterator<Item = (&NodeId, &Member)> + '_ {
         let replaced: BTreeSet<&NodeId> = self.nodes.values().flat_map(|member| &member.replaces).collect();
         let layouts = self.layouts.iter();
@@ -125,8 +124,8 @@ impl Members {
         self.nodes.iter().filter(move |(node, _)| !replaced.contains(node) && !is_removed(node))
     }
 
-    /// The list of a cluster of its own that one node begins with what it has: the others are forgotten, and never meet it
-    /// again as one of theirs.
+    /// Returns the list of a new single-node cluster that `node` founds with its data. The other members are forgotten,
+    /// and no longer accept it as one of theirs.
     #[must_use]
     pub fn alone(self, node: NodeId, cluster: ClusterId) -> Self {
         let own = self.nodes.into_iter().filter(|(it, _)| *it == node);
@@ -137,7 +136,7 @@ impl Members {
         Self { cluster, ..Self::new(self.replicas, nodes.collect()) }
     }
 
-    /// The other nodes that were reached at this address in runs before this one, and nowhere since.
+    /// The other nodes whose last known address is this one, with an incarnation before `run`.
     pub(crate) fn before_at(
         &self,
         node: NodeId,
@@ -148,7 +147,7 @@ impl Members {
         self.nodes.iter().filter(move |(it, member)| **it != node && was_there(member)).map(|(before, _)| *before)
     }
 
-    /// The node itself, or the one that has taken its place (that one's, and so on); nobody if there is no such member.
+    /// The node itself or the last of its chain of replacements; `None` if that is not a member.
     pub(crate) fn successor(&self, node: NodeId) -> Option<NodeId> {
         let mut at = node;
         for _ in 0..=self.nodes.len() {
@@ -160,7 +159,7 @@ impl Members {
         self.nodes.contains_key(&at).then_some(at)
     }
 
-    /// How many partitions each member owns by a layout, in its own place or in one that it has taken.
+    /// Returns the number of partitions that each member owns in a layout, including those of nodes that it replaced.
     #[must_use]
     pub fn load_by(&self, layout: &Layout) -> BTreeMap<NodeId, u32> {
         let mut load = BTreeMap::new();
@@ -170,7 +169,7 @@ impl Members {
         load
     }
 
-    /// The replicas of a partition, the current nodes being known. O(members log members).
+    /// Computes the replicas of a partition from the current members. O(members log members).
     pub(super) fn place(&self, current: &[NodeId], partition: PartitionId) -> Replicas {
         let ranked = ranked(current, partition);
         let is_filled = |node: &NodeId| self.nodes.get(node).is_some_and(|m| m.filled.contains(partition));
@@ -197,7 +196,7 @@ impl Members {
         Replicas::new(&targets, &filled, &lost)
     }
 
-    /// The partitions whose replicas are perhaps not those that they were by another list. O(members).
+    /// The partitions whose replicas may differ from those in `before`. O(members).
     pub(super) fn moved_since(&self, before: &Members) -> PartitionSet {
         let of = |members: &Members| (members.replicas, members.nodes.len(), members.layouts.digest());
         if of(self) != of(before) {
@@ -216,20 +215,20 @@ impl Members {
         moved
     }
 
-    /// What each node bears, as far as operators have decided: of several layouts, the last word on each node.
+    /// Returns the role of each node. Between sibling layouts, the latest change to each node wins.
     #[must_use]
     pub fn decided(&self) -> BTreeMap<NodeId, Role> {
         decided::together(self).roles
     }
 
-    /// How many replicas each partition has, if there are that many nodes.
+    /// Returns the number of replicas of each partition, if there are that many nodes.
     #[must_use]
     pub fn replicas(&self) -> u8 {
         self.layouts.iter().map(|(_, layout)| layout.replicas).max().unwrap_or(self.replicas)
     }
 
-    /// Who should own what, as far as one answer can say: of sibling layouts, the first. Whoever has taken another's
-    /// place owns what that one did.
+    /// The target owners, from the first of any sibling layouts. A replacement node inherits its predecessor's
+    /// partitions.
     pub(crate) fn targets(&self) -> Owners {
         if let Some((_, layout)) = self.layouts.iter().next() {
             let heir = |node: &NodeId| (*node, self.successor(*node).unwrap_or(*node));
@@ -243,25 +242,25 @@ impl Members {
         })
     }
 
-    /// Commits a layout in place of those that hold here.
+    /// Commits a layout in place of the current ones.
     pub(crate) fn commit(&mut self, actor: Actor, layout: Layout) {
         self.layouts.commit(actor, layout);
     }
 
-    /// The version of the list: it grows with every change of any entry, and every commit.
+    /// Returns the version of the list, which grows with every change of an entry and with every commit.
     #[must_use]
     pub fn version(&self) -> u64 {
         self.nodes.values().fold(self.layouts.commits(), |sum, member| sum.saturating_add(member.version))
     }
 
-    /// Takes over newer entries; says whether there were any. The list of another cluster is none of ours.
+    /// Merges newer entries and layouts, and returns whether anything changed. The list of another cluster is ignored.
     pub fn merge(&mut self, other: &Members) -> bool {
         if !self.cluster.may_meet(other.cluster) {
             return false;
         }
         let joins = self.cluster != other.cluster && other.cluster.0.is_some();
         if joins {
-            // A cluster keeps the number of replicas it began with; whoever joins takes it over.
+            // A joining node adopts the cluster's initial number of replicas.
             (self.cluster, self.replicas) = (other.cluster, other.replicas);
         }
         let mut changed = self.layouts.merge(&other.layouts) || joins;
@@ -278,7 +277,7 @@ impl Members {
         changed
     }
 
-    /// Tells lists apart: equal lists have equal digests.
+    /// Returns a digest that is equal for equal lists.
     #[must_use]
     pub fn digest(&self) -> u64 {
         let cluster = self.cluster.0.map_or(0, |founder| hash_of(founder.as_bytes()));
@@ -289,7 +288,7 @@ impl Members {
         })
     }
 
-    /// What people call a node. If others have chosen the same name, the end of its id follows: `a~3f2c`.
+    /// Returns a node's display name. If another member has the same name, the end of the id is appended: `a~3f2c`.
     /// O(members).
     #[must_use]
     pub fn name(&self, node: NodeId) -> String {
@@ -299,7 +298,7 @@ impl Members {
         if is_taken { format!("{}~{}", member.name, &id[id.len().saturating_sub(4)..]) } else { member.name.clone() }
     }
 
-    /// The node people call by this name, or that has this id.
+    /// Finds a current member by display name or id.
     #[must_use]
     pub fn by_name(&self, name: &str) -> Option<NodeId> {
         let named = self.current().find(|(node, _)| self.name(**node) == name);
@@ -315,7 +314,7 @@ pub(super) fn ranked(nodes: &[NodeId], partition: PartitionId) -> Vec<NodeId> {
 }
 
 impl Member {
-    /// What a starting node says of itself.
+    /// Creates the entry of a starting node.
     #[must_use]
     pub fn starting(
         name: String,

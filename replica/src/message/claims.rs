@@ -1,10 +1,12 @@
-//! What a message says to have happened, held against the one who would have to know: the receiver. Nobody else makes
-//! events under its name, so whoever speaks of one that it has not made has met a copy of it, or its past, or lies.
-//! Whatever that message brings must not be taken: the next event would be taken for an old one, and be lost.
+//! Detects messages that refer to events which cannot exist.
 //!
-//! What a third node has made only that one knows. If too much is claimed of it, it hears of that, and goes on as a later
-//! run. But it could never get past a run of years to come, and all that it writes would count as replaced: so those are
-//! not believed ([`Horizon`]).
+//! Only a node itself mints its dots. A message that names a dot of the receiver which the receiver has not minted is
+//! forged, or comes from a copy or a lost past of that node. It must be rejected, or the receiver's next event would be
+//! mistaken for a known one and lost.
+//!
+//! Claims about a third node cannot be checked locally. That node eventually hears of them and takes a later
+//! incarnation. But it could never get past an incarnation years in the future, and all its writes would count as
+//! replaced, so such claims are rejected ([`Horizon`]).
 
 use std::collections::BTreeMap;
 
@@ -13,10 +15,11 @@ use crate::id::{Actor, Dot, Incarnation, NodeId, Seen};
 use crate::message::{Change, Compared, KeyState, Message};
 use crate::operation::{Operation, Write};
 
-/// By how much a run may be ahead of the time, and of the member list: news of a few starts may be on their way.
+/// The margin by which an incarnation may be ahead of both the clock and the member list, as a few restarts may not
+/// have been gossiped yet.
 const AHEAD_S: u32 = 16 * Incarnation::STRIDE as u32;
 
-/// The last event that a node has made.
+/// The last event that a node has minted.
 pub(crate) struct LastEvent(pub(crate) Dot);
 
 impl Limit for LastEvent {
@@ -26,7 +29,8 @@ impl Limit for LastEvent {
     }
 }
 
-/// The last runs that members can have come to. One whose clock is wrong is believed once the member list has its run.
+/// The latest plausible incarnation of each member. That of a node with a wrong clock is accepted once it is in the
+/// member list.
 pub(crate) struct Horizon<'r> {
     by_time: Incarnation,
     roster: &'r Roster,
@@ -45,9 +49,9 @@ impl Limit for Horizon<'_> {
     }
 }
 
-/// Where events end.
+/// An upper bound on the events that can exist.
 pub(crate) trait Limit {
-    /// Can there be no such event? Then there is no later one of its node either.
+    /// Returns whether the dot is beyond the limit. All later dots of its node then are too.
     fn is_before(&self, dot: &Dot) -> bool;
 
     fn is_before_context(&self, context: &Context) -> bool {
@@ -75,7 +79,7 @@ pub(crate) trait Limit {
 }
 
 impl Write {
-    /// Does it replace events beyond the limit?
+    /// Returns whether the write replaces events beyond the limit.
     pub(crate) fn goes_beyond(&self, last: &impl Limit) -> bool {
         match self {
             Write::PutObserved(_, _, observed)
@@ -89,11 +93,11 @@ impl Write {
 }
 
 impl Message {
-    /// Does it speak of events beyond the limit? O(what it says).
+    /// Returns whether the message refers to events beyond the limit. O(message size).
     pub(crate) fn goes_beyond(&self, last: &impl Limit) -> bool {
         match self {
             Message::Forward(_, request) | Message::ForwardRead(_, request, _) | Message::ForwardWrite(_, request) => {
-                // Of a session anybody may make up what it has seen. It is waited for, and written nowhere.
+                // A session clock needs no check: it is only waited for, and never stored.
                 matches!(&request.operation, Operation::Write(write) if write.goes_beyond(last))
             }
             Message::Delta(.., changes) | Message::DeltaFor(.., changes) | Message::DeltaWritten(.., changes) => {
@@ -124,7 +128,7 @@ impl Message {
                     || range.noted.iter().any(|(_, noted)| last.is_before_context(noted))
                     || range.keys.iter().any(|key| last.is_before_key(key))
             }
-            // What only a client is told changes nothing here.
+            // These carry no events that the receiver would store.
             Message::Forwarded(..)
             | Message::ForwardedBy(..)
             | Message::Inspected(..)
@@ -147,27 +151,28 @@ impl Message {
     }
 }
 
-/// Who there is in the cluster, as far as is known here.
+/// The cluster's members as this node knows them.
 #[derive(Debug, Default)]
 pub(crate) struct Roster {
-    /// Every node that counts, this one among them, with its run.
+    /// The current members, including this node, with their incarnations.
     pub(crate) runs: BTreeMap<NodeId, Incarnation>,
-    /// Those that were replaced or removed.
+    /// The nodes that were replaced or removed.
     pub(crate) gone: BTreeMap<NodeId, Gone>,
 }
 
 impl Roster {
-    /// Has the actor started again, or gone for good? Then nothing is taken from it directly any more.
+    /// Returns whether the actor's node has restarted or left. Nothing is then accepted directly from that actor.
     pub(crate) fn has_fenced(&self, actor: &Actor) -> bool {
         self.gone.contains_key(&actor.node) || self.runs.get(&actor.node).is_some_and(|run| *run > actor.incarnation)
     }
 }
 
-/// A node that does not count any more.
+/// A node that is no longer a member.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Gone {
-    /// Its last run, as far as its last word in the member list says.
+    /// Its last incarnation in the member list.
     pub(crate) run: Incarnation,
-    /// Has another taken its place? Then it does not come back. One that was removed may, by a layout of its own side.
+    /// Whether it was replaced, and so cannot return. A removed node can return through a sibling layout from its side
+    /// of a netsplit.
     pub(crate) is_replaced: bool,
 }

@@ -1,4 +1,4 @@
-//! Places inside a partition: cells of keys, whole keys, the whole partition.
+//! Cell kinds and ids, and the scopes of events: a cell, a key or a partition.
 
 use crdt::Content;
 use serde::{Deserialize, Serialize};
@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use crate::digest::{OFFSET, fold, mix};
 use crate::id::Cell;
 
-/// What kind of place a cell is; in the order in which a key with several kinds shows its type.
+/// The kind of a cell. A key that has several kinds shows the first in this order as its type.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum CellKind {
     /// The one value of a string.
@@ -17,14 +17,14 @@ pub enum CellKind {
     Field,
     /// A member of a sorted set, with its score.
     Score,
-    /// An element of a list; the names of its cells stand in the list's order.
+    /// An element of a list. The cell names sort in list order.
     Item,
-    /// When the key ends: one cell, which alone makes no key.
+    /// The TTLs of the key. There is one such cell, and it alone does not make the key exist.
     Deadline,
     /// An entry of a stream, named by its id.
     Entry,
-    /// What an application notes beside the cells that make a key, such as how far groups of readers have come. These
-    /// alone make none, and go with the key.
+    /// Application data attached to a key, such as the progress of consumer groups. Notes alone do not make the key
+    /// exist, and are removed with it.
     Note,
 }
 
@@ -34,7 +34,7 @@ impl CellKind {
     const ALL: [Self; 8] =
         [Self::Value, Self::Member, Self::Field, Self::Score, Self::Item, Self::Deadline, Self::Entry, Self::Note];
 
-    /// The byte that stands for it in records and messages.
+    /// The byte that encodes the kind in records and messages.
     pub(crate) fn code(self) -> u8 {
         self as u8
     }
@@ -43,29 +43,29 @@ impl CellKind {
         Self::ALL.get(usize::from(code)).copied()
     }
 
-    /// Is there at most one cell of this kind in a key, without a name?
+    /// Returns whether a key has at most one cell of this kind, without a name.
     pub(crate) fn is_single(self) -> bool {
         matches!(self, Self::Value | Self::Deadline)
     }
 
-    /// Do its cells alone make a key?
+    /// Returns whether a cell of this kind alone makes a key exist.
     #[must_use]
     pub fn makes_key(self) -> bool {
         !matches!(self, Self::Deadline | Self::Note)
     }
 
-    /// Can cells of this kind have siblings that somebody decides between?
+    /// Returns whether cells of this kind can have siblings that a client resolves.
     pub(crate) fn may_have_siblings(self) -> bool {
         self != Self::Member && self.makes_key()
     }
 
-    /// Is it read from its ends, and taken from there?
+    /// Returns whether cells of this kind are read and removed at the ends of their order.
     pub(crate) fn has_ends(self) -> bool {
         matches!(self, Self::Item | Self::Entry)
     }
 }
 
-/// How many cells of each kind are present that a key has many of.
+/// The number of present cells of each collection kind in a key.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Counts([u64; CellKind::COLLECTIONS.len()]);
 
@@ -74,7 +74,7 @@ impl Counts {
         CellKind::COLLECTIONS.iter().position(|other| *other == kind)
     }
 
-    /// How many of this kind; 0 for kinds a key has one of.
+    /// Returns the count for a kind; 0 for a kind that is not a collection.
     #[must_use]
     pub fn of(&self, kind: CellKind) -> u64 {
         Self::position(kind).map_or(0, |at| self.0[at])
@@ -94,24 +94,24 @@ impl Counts {
         CellKind::COLLECTIONS.into_iter().zip(self.0)
     }
 
-    /// The kind a key shows that has these, and a value or none.
+    /// The type that a key with these counts shows. `value` says whether it also has a string value.
     pub(crate) fn shown(&self, value: bool) -> Option<CellKind> {
         let value = value.then_some(CellKind::Value);
         value.or_else(|| self.iter().find(|(_, count)| *count > 0).map(|(kind, _)| kind))
     }
 
-    /// How many kinds there are.
+    /// The number of kinds present.
     pub(crate) fn kinds(&self, value: bool) -> u8 {
         u8::from(value) + self.0.iter().filter(|count| **count > 0).count() as u8
     }
 }
 
-/// A cell of a key.
+/// The id of a cell within its key.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct CellId {
     /// The kind of cell.
     pub kind: CellKind,
-    /// Which of its kind; empty for [`CellKind::Value`] and [`CellKind::Deadline`].
+    /// The cell's name; empty for [`CellKind::Value`] and [`CellKind::Deadline`].
     #[serde(with = "serde_bytes")]
     pub name: Vec<u8>,
 }
@@ -153,14 +153,14 @@ impl CellId {
         Self { kind: CellKind::Entry, name: id.into() }
     }
 
-    /// When a key ends.
+    /// The TTL cell of a key.
     #[must_use]
     pub fn deadline() -> Self {
         Self { kind: CellKind::Deadline, name: Vec::new() }
     }
 }
 
-/// What an event happened to.
+/// The scope of an event.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Place {
     /// Everything in the partition.
@@ -172,7 +172,7 @@ pub enum Place {
 }
 
 impl Place {
-    /// The key, unless it is the whole partition.
+    /// Returns the key, or `None` for the whole partition.
     #[must_use]
     pub fn key(&self) -> Option<&[u8]> {
         match self {
@@ -181,7 +181,7 @@ impl Place {
         }
     }
 
-    /// How long its names are.
+    /// The total length of the key and the cell name.
     pub(crate) fn name_bytes(&self) -> usize {
         match self {
             Place::Partition => 0,
@@ -191,8 +191,8 @@ impl Place {
     }
 }
 
-/// The digest of one cell's live dots; 0 for a cell with none, so that absent and empty cells agree. What a reset has
-/// to say is left out: each replica forgets it when it has done its work there.
+/// The digest of one cell's live dots; 0 if it has none, so that absent and empty cells agree. Counter resets are left
+/// out, because each replica discards them at its own time.
 pub(crate) fn of_cell(id: &CellId, live: &Cell) -> u64 {
     let mut said = live.iter().filter(|(_, entry)| !matches!(entry.content, Content::Reset { .. })).peekable();
     if said.peek().is_none() {

@@ -1,11 +1,11 @@
-//! Where the elements of a list stand: names of cells whose byte order is the list's order.
+//! List positions: cell names whose byte order is the order of the list.
 //!
 //! ```text
 //! position = steps, author:6, counter:5, 0x80
 //! ```
-//! At the ends of a list the steps are a [rank](crdt::rules::rank) of eight bytes; between two neighbours they
-//! are a string of bytes between theirs. Author and counter of the event make a position unique, so that elements
-//! pushed at once at the same place are different cells, and all stay. (Weiss, Urso, Molli: *Logoot*, 2009; without its
+//! At the ends of a list the steps are an eight-byte [rank](crdt::rules::rank). Between two neighbours they are a byte
+//! string that sorts between theirs. The event's author and counter make a position unique, so elements pushed
+//! concurrently at one place are different cells and are all kept. (Weiss, Urso, Molli: *Logoot*, 2009; without its
 //! randomness, as a coordinator sees both neighbours.)
 
 use crdt::Hlc;
@@ -15,35 +15,35 @@ use crate::digest;
 use crate::id::Dot;
 
 const RANK_BYTES: usize = 8;
-/// What tells the positions of two events apart: author, counter, and a last byte.
+/// The length of the unique suffix: author, counter and a final byte.
 const UNIQUE_BYTES: usize = 6 + 5 + 1;
 
-/// The name of an element's cell.
+/// The position of a list element, used as the name of its cell.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Position(Vec<u8>);
 
 impl Position {
-    /// The first position of an empty list.
+    /// Returns the first position of an empty list.
     #[must_use]
     pub fn only(dot: &Dot) -> Self {
         Self::ranked(MIDDLE, dot)
     }
 
-    /// That of an element that is pushed before the first, if there is one, and before all that were pushed earlier.
+    /// Returns the position for a push at the head: before `first`, and before all pushes with an earlier timestamp.
     #[must_use]
     pub fn pushed_first(first: Option<&[u8]>, at: Hlc, dot: &Dot) -> Self {
         let ranked = rank::first(first.map(rank), at).map(|rank| Self::ranked(rank, dot));
         ranked.unwrap_or_else(|| Self::before(first.unwrap_or_default(), dot))
     }
 
-    /// That of an element that is pushed behind the last, if there is one, and behind all that were pushed earlier.
+    /// Returns the position for a push at the tail: after `last`, and after all pushes with an earlier timestamp.
     #[must_use]
     pub fn pushed_last(last: Option<&[u8]>, at: Hlc, dot: &Dot) -> Self {
         let ranked = rank::last(last.map(rank), at).map(|rank| Self::ranked(rank, dot));
         ranked.unwrap_or_else(|| Self::after(last.unwrap_or_default(), dot))
     }
 
-    /// One before the first of a list.
+    /// Returns a position before the first element.
     #[must_use]
     pub fn before(first: &[u8], dot: &Dot) -> Self {
         match rank(first).checked_sub(1).filter(|rank| *rank > 0) {
@@ -52,7 +52,7 @@ impl Position {
         }
     }
 
-    /// One behind the last of a list.
+    /// Returns a position after the last element.
     #[must_use]
     pub fn after(last: &[u8], dot: &Dot) -> Self {
         match rank(last).checked_add(1) {
@@ -61,8 +61,8 @@ impl Position {
         }
     }
 
-    /// One between two neighbours, `low` before `high`. Of insertions at one spot, each seventh or so makes it a byte
-    /// longer.
+    /// Returns a position between two neighbours, where `low < high`. Repeated insertions at one spot add a byte about
+    /// every seventh time.
     #[must_use]
     pub fn between(low: &[u8], high: &[u8], dot: &Dot) -> Self {
         debug_assert!(low < high, "neighbours are in order");
@@ -95,7 +95,7 @@ impl Position {
         Self::unique(steps, dot)
     }
 
-    /// The name of its cell.
+    /// Converts the position to its cell name.
     #[must_use]
     pub fn into_name(self) -> Vec<u8> {
         self.0

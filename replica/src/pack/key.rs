@@ -1,8 +1,8 @@
-//! Records of keys, cells and partitions as packed bytes, behind their version.
+//! The packed records of keys, cells and partitions. Each starts with a version byte.
 //!
 //! ```text
 //! key       = version:1 head:1 [residual context] [collection] cell (the value's)
-//! head      = bit 0: there is a residual; bit 1: there is a collection; bit 2: it has a deadline
+//! head      = bit 0: there is a residual; bit 1: there is a collection; bit 2: it has a TTL cell
 //! collection = kinds:1 (a bit each), per kind its count, cells number, digest:8 little-endian (of all cells but the value)
 //! cell      = version:1 cell
 //! partition = version:1 clock context, residual context, minted, keys, standing bytes number
@@ -48,14 +48,14 @@ pub(crate) fn unpack(bytes: &[u8], names: &Names) -> Result<KeyRecord, StoreErro
     let mut unpacker = open(bytes, names)?;
     let head = unpacker.byte()?;
     if head > 7 {
-        return Err(damaged("a key begins with nothing known"));
+        return Err(damaged("invalid key header"));
     }
     let residual = if head & 1 == 1 { unpacker.context()?.into() } else { Residual::default() };
     let mut key = KeyRecord { residual, has_deadline: head & 4 == 4, ..KeyRecord::default() };
     if head & 2 == 2 {
         let kinds = unpacker.byte()?;
         if kinds > 0x1f {
-            return Err(damaged("a key has cells of no known kind"));
+            return Err(damaged("unknown cell kind"));
         }
         for (_, count) in key.counts.all_mut().iter_mut().enumerate().filter(|(bit, _)| kinds >> bit & 1 == 1) {
             *count = unpacker.number()?;
@@ -99,12 +99,12 @@ pub(crate) fn unpack_meta(bytes: &[u8], names: &Names) -> Result<Meta, StoreErro
     unpacker.end().map(|()| Meta { clock, residual, minted, live_keys, standing_bytes })
 }
 
-/// About how many bytes a cell takes in a message.
+/// The approximate size of a cell in a message.
 pub(crate) fn size_of(cell: &CellState) -> usize {
     pack_cell(cell, &mut Names::default()).len()
 }
 
-/// How many bytes the causal part of a cell takes: everything but names, payloads and clock readings.
+/// The size of a cell's causal metadata: everything but names, payloads and timestamps.
 pub(crate) fn metadata_bytes(cell: &CellState) -> usize {
     let mut names = Names::default();
     let mut packer = Packer::new(&mut names, Vec::new());

@@ -1,4 +1,4 @@
-//! The answers of anti-entropy as packed bytes: each message brings the actors it names.
+//! The packed form of anti-entropy responses. Each message carries its own actor table.
 //!
 //! ```text
 //! message   = actors number, per actor: node:16 incarnation number; then the body
@@ -7,7 +7,7 @@
 //! key       = head:1 name bytes [residual context] cells [events]
 //! head      = bit 0: whole; bit 1: residual; bit 2: the one cell is the value; bit 3: the events are the cells' live dots
 //! cells     = cell (the value's), or number, per cell: kind:1 name bytes, cell
-//! events    = number, per event: dot, place, of which a cell of the list above is told by its position
+//! events    = number, per event: dot, place, of which a cell of the list above is given by its index
 //! place     = tag:1 (partition, key, cell, cell of the list) [key bytes] [kind:1 name bytes] [position number]
 //! cursor    = tag:1 (none, key, cell) [key bytes] [kind:1 name bytes]
 //! ```
@@ -23,11 +23,11 @@ use crate::operation::ByteString;
 use crate::pack::{Names, Packer, Unpacker, damaged};
 use crate::residual::Residual;
 
-/// How many keys, cells and events one answer has at most; honest ones, of some 256 KiB, have a hundredth of that - but
-/// for a key with very many events.
+/// The maximum number of keys, cells and events in one response. A normal one of about 256 KiB has a hundredth of that,
+/// unless a key has very many events.
 const ANSWER_PARTS: usize = 1_048_576;
 
-/// Puts the actors in front of the body that names them.
+/// Prefixes a body with the table of the actors that it names.
 fn with_names(write: impl FnOnce(&mut Packer<'_>)) -> Vec<u8> {
     let mut names = Names::default();
     let mut packer = Packer::new(&mut names, Vec::new());
@@ -60,7 +60,7 @@ fn read<T>(bytes: &[u8], body: impl FnOnce(&mut Unpacker<'_>) -> Result<T, Store
     let count = actors.len();
     let names = Names::known(actors);
     if names.is_ambiguous(count) {
-        return Err(damaged("an actor is introduced twice"));
+        return Err(damaged("duplicate actor in the actor table"));
     }
     let mut unpacker = Unpacker::new(&names, head.rest);
     let value = body(&mut unpacker)?;
@@ -73,15 +73,15 @@ fn write_kind(packer: &mut Packer<'_>, cell: &CellId) {
 }
 
 fn read_kind(unpacker: &mut Unpacker<'_>) -> Result<CellId, StoreError> {
-    let kind = CellKind::from_code(unpacker.byte()?).ok_or_else(|| damaged("a cell is of no known kind"))?;
+    let kind = CellKind::from_code(unpacker.byte()?).ok_or_else(|| damaged("unknown cell kind"))?;
     let name = unpacker.bytes()?;
     if kind.is_single() && !name.is_empty() {
-        return Err(damaged("a cell that a key has one of has a name"));
+        return Err(damaged("a value or TTL cell has a name"));
     }
     Ok(CellId { kind, name })
 }
 
-/// Are the events just the live dots of the cells, one each?
+/// Returns whether the events are exactly the cells' live dots, one per cell.
 fn are_live_dots(key: &KeyState) -> bool {
     let same = |((id, cell), (dot, place)): (&StatedCell, &(Dot, Place))| {
         let mut dots = cell.live.dots();
@@ -142,7 +142,7 @@ fn write_place(packer: &mut Packer<'_>, place: &Place, key: &KeyState) {
 fn read_key(unpacker: &mut Unpacker<'_>) -> Result<KeyState, StoreError> {
     let head = unpacker.byte()?;
     if head > 15 {
-        return Err(damaged("a key begins with nothing known"));
+        return Err(damaged("invalid key header"));
     }
     let key = ByteString(unpacker.bytes()?);
     let residual = if head & 2 == 2 { unpacker.context()?.into() } else { Residual::default() };
@@ -158,7 +158,7 @@ fn read_key(unpacker: &mut Unpacker<'_>) -> Result<KeyState, StoreError> {
     if head & 8 == 8 {
         for (id, cell) in &state.cells {
             let dot = cell.live.dots().next().filter(|_| cell.live.len() == 1);
-            let dot = *dot.ok_or_else(|| damaged("an event is not there"))?;
+            let dot = *dot.ok_or_else(|| damaged("an implied event needs exactly one live dot"))?;
             state.events.push((dot, Place::Cell(state.key.0.clone(), id.clone())));
         }
     } else {
@@ -178,10 +178,10 @@ fn read_place(unpacker: &mut Unpacker<'_>, key: &KeyState) -> Result<Place, Stor
         3 => {
             let position = usize::try_from(unpacker.number()?).ok();
             let cell = position.and_then(|position| key.cells.get(position));
-            let (id, _) = cell.ok_or_else(|| damaged("an event names a cell that is not there"))?;
+            let (id, _) = cell.ok_or_else(|| damaged("an event refers to a missing cell"))?;
             Ok(Place::Cell(key.key.0.clone(), id.clone()))
         }
-        _ => Err(damaged("a place is of no known kind")),
+        _ => Err(damaged("invalid place tag")),
     }
 }
 
@@ -203,7 +203,7 @@ fn read_cursor(unpacker: &mut Unpacker<'_>) -> Result<Option<Cursor>, StoreError
             let cell = if tag == 2 { Some(read_kind(unpacker)?) } else { None };
             Ok(Some(Cursor { key, cell }))
         }
-        _ => Err(damaged("a cursor is of no known kind")),
+        _ => Err(damaged("invalid cursor tag")),
     }
 }
 
@@ -242,7 +242,7 @@ impl<'de> Deserialize<'de> for MissingKeys {
             let (clock, residual, asked_with) = (unpacker.context()?, unpacker.context()?, unpacker.context()?);
             let more = match unpacker.byte()? {
                 byte @ (0 | 1) => byte == 1,
-                _ => return Err(damaged("neither more nor no more")),
+                _ => return Err(damaged("invalid continuation flag")),
             };
             Ok(MissingKeys { keys: keys(unpacker)?, clock, residual, more, asked_with })
         });
@@ -268,7 +268,7 @@ impl Serialize for StreamedRange {
     }
 }
 
-/// In whose cells no place can be told by its position.
+/// A key without cells, so that no place is encoded as an index into them.
 static NO_KEY: std::sync::LazyLock<KeyState> = std::sync::LazyLock::new(|| KeyState {
     key: ByteString(Vec::new()),
     residual: Residual::default(),

@@ -1,9 +1,9 @@
-//! A flow of greatest value and, of these, of least cost.
+//! Minimum-cost maximum flow.
 
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 
-/// An arc, and beside it (number ^ 1) the way back.
+/// An arc. Its reverse arc has the index `number ^ 1`.
 #[derive(Clone, Copy, Debug)]
 struct Arc {
     to: u32,
@@ -23,7 +23,7 @@ impl Flow {
         Self { arcs: Vec::new(), leaving: vec![Vec::new(); places] }
     }
 
-    /// Adds an arc; gives its number.
+    /// Adds an arc, and returns its index.
     pub(super) fn arc(&mut self, from: usize, to: usize, room: u32, cost: i32) -> usize {
         let number = self.arcs.len();
         self.arcs.push(Arc { to: to as u32, room, cost });
@@ -33,15 +33,15 @@ impl Flow {
         number
     }
 
-    /// How much flows through an arc.
+    /// The flow through an arc.
     pub(super) fn used(&self, arc: usize) -> u32 {
         self.arcs[arc ^ 1].room
     }
 
-    /// Sends as much as there is room for, along cheapest ways first: all ways of one cost at once. (Primal-dual: Ford
-    /// and Fulkerson 1962; Dinic's levels within one cost.)
+    /// Computes the maximum flow, augmenting along all cheapest paths at once. (Primal-dual: Ford and Fulkerson 1962;
+    /// Dinic's levels within one cost.)
     ///
-    /// Gives the potentials that [prove](Self::is_cheapest) it.
+    /// Returns the potentials that [prove](Self::is_cheapest) that the cost is minimal.
     pub(super) fn run(&mut self, source: usize, sink: usize) -> Vec<i32> {
         let mut potential = vec![0; self.leaving.len()];
         while let Some(distance) = self.distances(source, sink, &potential) {
@@ -54,8 +54,7 @@ impl Flow {
         potential
     }
 
-    /// Could no rerouting make it cheaper? (No way round costs less than nothing: every arc with room costs at least
-    /// the difference of the potentials at its ends.)
+    /// Returns whether the cost is minimal: no arc with spare capacity has a negative reduced cost.
     pub(super) fn is_cheapest(&self, potential: &[i32]) -> bool {
         let leaving =
             self.leaving.iter().enumerate().flat_map(|(place, arcs)| arcs.iter().map(move |arc| (place, *arc)));
@@ -63,7 +62,7 @@ impl Flow {
         arcs.all(|(place, arc)| arc.room == 0 || arc.cost + potential[place] >= potential[arc.to as usize])
     }
 
-    /// The cost of the cheapest way to each place, beyond its potential; at most that of the sink.
+    /// The reduced cost of the cheapest path to each vertex, capped at that of the sink.
     fn distances(&self, source: usize, sink: usize, potential: &[i32]) -> Option<Vec<i32>> {
         let mut distance = vec![i32::MAX; self.leaving.len()];
         let mut queue = BinaryHeap::from([Reverse((0, source))]);
@@ -93,7 +92,7 @@ impl Flow {
         arc.room > 0 && arc.cost + potential[from] == potential[arc.to as usize]
     }
 
-    /// How many arcs that cost nothing more are between the source and each place.
+    /// The distance of each vertex from the source, in arcs of zero reduced cost.
     fn levels(&self, source: usize, sink: usize, potential: &[i32]) -> Option<Vec<u32>> {
         let mut level = vec![u32::MAX; self.leaving.len()];
         let mut queue = std::collections::VecDeque::from([source]);
@@ -111,7 +110,7 @@ impl Flow {
         (level[sink] < u32::MAX).then_some(level)
     }
 
-    /// Sends up to `most` from a place to the sink, one level at a time; says how much. As deep as there are levels.
+    /// Sends up to `most` from a vertex to the sink, and returns the amount sent. Recurses once per level.
     fn send(
         &mut self,
         place: usize,

@@ -1,7 +1,7 @@
-//! What must hold, one file for each invariant.
+//! The simulator's invariants, one per module.
 //!
-//! Some are held against every answer and every word between nodes, as they come; the others against what the nodes
-//! have once everything has healed and come to rest.
+//! Some are checked on every answer and message. The others are checked on the nodes' contents after all faults have
+//! healed and the cluster has converged.
 
 mod converged;
 mod counted;
@@ -33,7 +33,7 @@ struct AtRest<'a> {
 }
 
 impl World<'_> {
-    /// What is wrong at the end, if anything is.
+    /// Returns the first violation in the final state, if any.
     pub(super) fn verdict(&mut self) -> Option<String> {
         let contents = match self.contents_of_owners() {
             Ok(contents) => contents,
@@ -56,12 +56,12 @@ impl World<'_> {
 }
 
 impl Oracle {
-    /// A client was shown this.
+    /// Checks that a read returned only entries that were written.
     pub fn shown(&mut self, cells: &[(CellId, CellState)]) {
         self.check_written(cells);
     }
 
-    /// Judges what the owners have after everything has healed and come to rest.
+    /// Checks the owners' contents after convergence, and returns the run's first violation, if any.
     pub fn judge(&mut self, owners: &[Contents]) -> Option<String> {
         if self.violation.is_none()
             && let Err(what) = self.compare(owners)
@@ -103,7 +103,7 @@ impl Oracle {
     }
 }
 
-/// How far a counter was reset is told as long as somebody may not know it; it is no value.
+/// A counter reset is kept only until every replica knows it, and is not a value.
 fn is_reset(entry: &Entry) -> bool {
     matches!(entry.content, crdt::Content::Reset { .. })
 }

@@ -1,5 +1,4 @@
-//! A data directory is copied, and both copies run: who is let in, who is refused and ends, and which of the two is
-//! turned off.
+//! Simulates a copied data directory that runs beside the original, until one of the two is shut down.
 
 use std::collections::BTreeMap;
 
@@ -8,9 +7,9 @@ use crate::sim::network::Link;
 use crate::sim::{Fault, What, World, address};
 use crate::{Actor, Incarnation, NodeId, REFUSED_MS};
 
-/// How often who is refused tries again.
+/// The interval at which a refused node reconnects.
 pub(super) const REDIAL_MS: u64 = 200;
-/// One that talks is noted as alive once in so many milliseconds.
+/// The minimum interval between liveness updates for a connection.
 const NOTE_ALIVE_MS: u64 = 100;
 
 /// Two nodes under one id.
@@ -35,7 +34,7 @@ pub(super) struct Connection {
     noted_at_ms: u64,
 }
 
-/// Who dials whom, and what came of it.
+/// The connections between nodes, and the refused attempts.
 #[derive(Debug, Default)]
 pub(super) struct Lines {
     up: BTreeMap<Link, Connection>,
@@ -45,7 +44,7 @@ pub(super) struct Lines {
 }
 
 impl World<'_> {
-    /// Somebody copies the disk of a node and starts the copy on another machine.
+    /// Copies the disk of a node and starts the copy on another machine.
     pub(super) fn copy(&mut self) {
         if self.now_ms >= self.plan.troubled_ms {
             return;
@@ -81,7 +80,7 @@ impl World<'_> {
         self.at(self.now_ms + seen_after_ms, What::TurnOff);
     }
 
-    /// Somebody has seen it: one of the two is turned off for good.
+    /// Shuts down one of the two copies permanently.
     pub(super) fn turn_off(&mut self) {
         let Some(twins) = self.twins.take() else { return };
         let goes = if self.dice.percent(50) { twins.original } else { twins.copy };
@@ -93,7 +92,7 @@ impl World<'_> {
         node.disk = Disk::default();
     }
 
-    /// A machine mints under this name from now on: no other may.
+    /// Checks that no other machine mints as this machine's actor.
     pub(super) fn mints(&mut self, n: usize) {
         let actor = Actor { node: self.nodes[n].id, incarnation: self.nodes[n].incarnation };
         let by = *self.minters.entry(actor).or_insert(n);
@@ -102,7 +101,7 @@ impl World<'_> {
         }
     }
 
-    /// Which machine is meant by a node's id: the one at the address that the sender knows, as long as things break.
+    /// The machine that a node id resolves to. During the fault phase it must be at the address that the sender knows.
     pub(super) fn machine(&self, from: usize, to: NodeId) -> Option<usize> {
         if !self.plan.copies {
             return self.nodes.iter().position(|node| node.id == to);
@@ -110,14 +109,13 @@ impl World<'_> {
         let (_, cluster) = self.nodes[from].running.as_ref()?;
         let listed = cluster.view().members.nodes.get(&to)?.peer_address;
         let known = self.nodes[from].callers.address(to, self.now_ms).unwrap_or(listed);
-        // Two that both know the other only at a machine that was turned off do not find each other, until somebody
-        // says where (`--join`).
+        // Two nodes that know only each other's dead addresses cannot reconnect without an operator's `--join`.
         let is_told = self.now_ms > self.plan.troubled_ms;
         (0..self.nodes.len()).find(|n| self.nodes[*n].id == to && (is_told || address(*n) == known))
     }
 
-    /// Has another copy started in the same second, though it be turned off by now? Two that do have the same name, and
-    /// nothing tells them apart.
+    /// Returns whether another copy, even one that is off by now, started in the same second. Both would be the same
+    /// actor.
     pub(super) fn has_just_started_elsewhere(&self, n: usize, second: u32) -> bool {
         let actor = Actor { node: self.nodes[n].id, incarnation: Incarnation(second) };
         self.minters.get(&actor).is_some_and(|by| *by != n)
@@ -127,7 +125,7 @@ impl World<'_> {
         self.twins.is_some_and(|twins| twins.are(n))
     }
 
-    /// Is there a connection from one node to another, or can there be one? Whoever is refused for too long ends.
+    /// Returns whether a connection exists or can be opened. A node that is refused for too long exits.
     pub(super) fn is_connected(&mut self, from: usize, to: usize) -> bool {
         let lives = (self.nodes[from].life, self.nodes[to].life);
         if self.lines.up.get(&(from, to)).is_some_and(|line| line.lives == lives) {
@@ -158,14 +156,14 @@ impl World<'_> {
         false
     }
 
-    /// Where nothing arrives, the connection is given up sooner or later.
+    /// A connection on which nothing arrives eventually times out.
     pub(super) fn wears_out(&mut self, from: usize, to: usize) {
         if self.plan.copies && self.dice.percent(2) {
             self.lines.up.remove(&(from, to));
         }
     }
 
-    /// A message has come by a connection: does it count? It does not if another has its sender's id by now.
+    /// Returns whether a message is accepted. It is not if another process now has the sender's id.
     pub(super) fn is_heard(&mut self, from: usize, to: usize) -> bool {
         let (now_ms, sender) = (self.now_ms, self.nodes[from].id);
         let Some(line) = self.lines.up.get_mut(&(from, to)) else { return true };

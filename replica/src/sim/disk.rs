@@ -1,6 +1,8 @@
-//! A disk with a page cache: what is written is visible at once and durable only after a sync; a crash keeps a
-//! prefix of what was not yet synced, and no half of any batch. That is what the engines make of any subset of
-//! lost and torn sectors, which their own tests hold them to.
+//! A simulated disk with a page cache.
+//!
+//! A write is visible at once, and durable after a sync. A crash keeps a prefix of the unsynced batches, and never part
+//! of a batch. The storage engines give the same guarantee for any set of lost and torn sectors, which their own tests
+//! check.
 
 use std::collections::VecDeque;
 
@@ -25,7 +27,7 @@ impl Disk {
         self.unsynced.back().map(|batch| batch.seq)
     }
 
-    /// Is there room for one more?
+    /// Takes the space for one batch, and returns whether there was any.
     pub(crate) fn takes_one(&mut self) -> bool {
         match &mut self.room_batches {
             Some(0) => false,
@@ -37,7 +39,7 @@ impl Disk {
         }
     }
 
-    /// Says whether all of it found room.
+    /// Syncs batches up to `upto`, and returns whether all of them fit.
     pub(crate) fn sync(&mut self, upto: BatchSeq) -> bool {
         while self.unsynced.front().is_some_and(|batch| batch.seq <= upto) {
             if !self.takes_one() {
@@ -78,7 +80,7 @@ impl Disk {
         &self.durable
     }
 
-    /// A record is gone, and nothing says so; or there is this in its place.
+    /// Silently deletes a record, or overwrites it with `instead`.
     pub(crate) fn lose(&mut self, key: &[u8], instead: Option<&[u8]>) {
         let edits = std::collections::BTreeMap::from([(key.to_vec(), instead.map(<[u8]>::to_vec))]);
         let batch = Batch { seq: BatchSeq::default(), edits };

@@ -1,59 +1,59 @@
-//! What goes wrong: with the machines, and with their disks.
+//! Fault injection for the network, machines and disks.
 
 use uuid::Uuid;
 
 use crate::sim::{Node, What, World, partition};
 use crate::{Actor, BatchSeq, Context, Core, Event, Incarnation, NodeId, Settings};
 
-/// What may strike.
+/// A kind of injected fault.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Fault {
-    /// Some nodes are cut off from the others.
+    /// A netsplit separates some nodes from the others.
     Cut,
-    /// Nothing arrives from one node at another.
+    /// A link drops all messages in one direction.
     OneWay,
     /// A message is lost.
     Loss,
-    /// A message is lost on a link that comes and goes.
+    /// A message is lost on a flapping link.
     Flap,
-    /// A node stops with its unsynced writes, or most of them.
+    /// A node crashes and may lose unsynced writes.
     Crash,
-    /// Several nodes stop at once.
+    /// Several nodes crash at once.
     Outage,
-    /// A node takes its time for one event, and the others wait for their turn.
+    /// A node is slow to handle an event, and others queue behind it.
     SlowStep,
     /// Syncs take long at one node.
     SlowDisk,
-    /// A batch does not fit any more, and the node stops.
+    /// A disk is full, and its node stops.
     FullDisk,
-    /// A sync fails: nobody knows what is on disk, and the node stops.
+    /// A sync fails, which leaves the disk's contents unknown, and the node stops.
     FailedSync,
     /// A wall clock jumps.
     ClockJump,
-    /// A disk is replaced by an older copy of it, or an empty one, under the same name.
+    /// A node restarts under the same id with an older copy of its disk, or an empty one.
     Restore,
     /// A node is replaced by another at its address.
     Replaced,
     /// A record vanishes from a disk.
     Rot,
-    /// A record cannot be read any more.
+    /// A record becomes unreadable.
     ReadError,
     /// A layout is committed.
     Layout,
     /// A disk is copied, and the copy runs beside the original.
     Copied,
-    /// One of two nodes with one id is not let in.
+    /// One of two nodes with the same id is refused.
     Refused,
     /// A node starts as another release.
     Upgrade,
-    /// Something is decided for the whole cluster.
+    /// A cluster metadata value is written.
     Decision,
-    /// A message is not sent, or another in its place, because its receiver could not understand it.
+    /// A message is dropped or downgraded because its receiver lacks a capability.
     NotUnderstood,
 }
 
 impl Fault {
-    /// All of them.
+    /// All kinds of faults.
     pub const ALL: [Self; 21] = [
         Self::Cut,
         Self::OneWay,
@@ -79,18 +79,18 @@ impl Fault {
     ];
 }
 
-/// What a node suffers from at the moment.
+/// The faults that currently affect a node.
 #[derive(Debug, Default)]
 pub(super) struct Troubles {
-    /// About how long one event takes it.
+    /// The approximate time that it takes per event.
     pub(super) step_ms: u64,
-    /// No sync comes to an end before.
+    /// No sync completes before this time.
     pub(super) stalls_until_ms: u64,
     pub(super) next_sync_fails: bool,
 }
 
 impl Node {
-    /// Runs as it should again, and has room on its disk.
+    /// Clears the node's faults, including a full disk.
     pub(super) fn relieve(&mut self) {
         self.troubles = Troubles::default();
         self.disk.room_batches = None;
@@ -175,7 +175,7 @@ impl World<'_> {
         self.network.cut = nodes.into_iter().collect();
     }
 
-    /// For so long no sync comes to an end.
+    /// Stalls the node's syncs for this long.
     pub(super) fn slow_disk(&mut self, n: usize, for_ms: u64) {
         self.count(Fault::SlowDisk);
         self.nodes[n].troubles.stalls_until_ms = self.now_ms + for_ms;
@@ -186,7 +186,7 @@ impl World<'_> {
         nodes.iter().for_each(|n| self.crash(*n));
     }
 
-    /// A sync comes to an end, one way or the other. After a failure nobody knows what is on disk, and the node stops.
+    /// Completes a sync. After a failure the disk's contents are unknown, and the node stops.
     pub(super) fn sync(&mut self, n: usize, upto: BatchSeq) {
         if std::mem::take(&mut self.nodes[n].troubles.next_sync_fails) {
             self.count(Fault::FailedSync);
@@ -200,7 +200,7 @@ impl World<'_> {
         }
     }
 
-    /// Does somebody else hold on disk all that this node does?
+    /// Returns whether other nodes have on disk everything that this node has.
     fn is_elsewhere(&self, n: usize) -> bool {
         self.durable_of(|other| other != n && !self.is_twin(other)).has_all_of(&self.durable_clock(n))
     }
@@ -213,8 +213,7 @@ impl World<'_> {
         })
     }
 
-    /// Another node starts at the address of this one, with nothing - unless that would lose what nobody else has on
-    /// disk.
+    /// Replaces the node with an empty one at its address, unless that would lose the only durable copy of an event.
     fn replace(&mut self, n: usize) {
         if self.nodes[n].running.is_none() || !self.is_elsewhere(n) {
             return;
@@ -228,8 +227,8 @@ impl World<'_> {
         (node.restored, node.backup) = (true, None);
     }
 
-    /// The node comes back with an old copy of its disk (or an empty one) - unless that would lose what nobody else
-    /// has on disk: no protocol survives that.
+    /// Restarts the node with an old or empty disk, unless that would lose the only durable copy of an event, which no
+    /// protocol survives.
     fn restore(&mut self, n: usize) {
         if !self.is_elsewhere(n) || self.nodes[n].running.is_none() {
             return;
@@ -250,8 +249,8 @@ impl World<'_> {
         core.contents(partition(), durable).map(|contents| contents.clock).unwrap_or_default()
     }
 
-    /// An owner's disk loses a record of a key that the others have as well, and the scrub comes by. What is read or
-    /// written in between would take the loss for a removal: nothing can be done about that.
+    /// Loses a record at one owner while all owners agree, and starts a scrub. A read or write before the scrub would
+    /// unavoidably take a silent loss for a removal.
     pub(super) fn rot(&mut self) {
         let Some((_, cluster)) = &self.nodes[0].running else { return };
         let owners = cluster.view().replicas(partition()).serving.clone();

@@ -1,4 +1,4 @@
-//! Operators, who commit layouts.
+//! Simulated operators that commit layouts.
 
 use crate::sim::{Fault, What, World};
 use crate::{LayoutChange, Role};
@@ -10,7 +10,7 @@ impl World<'_> {
         if self.now_ms >= self.plan.troubled_ms {
             let running = (0..self.nodes.len()).find(|n| self.nodes[*n].running.is_some());
             match running {
-                // Each side may have made all the others leave: somebody has to stay.
+                // Each side may have made all other nodes leave, so give two of them a role.
                 Some(n) => self.commit(n, &[0, 1].map(|n| LayoutChange::Role(self.nodes[n].id, Role::default()))),
                 None => self.at(self.now_ms + 100, What::Layout),
             }
@@ -43,7 +43,7 @@ impl World<'_> {
         self.count(Fault::Layout);
         self.cluster(n, |cluster, now, out| {
             changes.iter().for_each(|change| drop(cluster.stage(change.clone())));
-            // The oracle hears of writes by their deltas: somebody else has to own the partition as well.
+            // The oracle learns of writes from their deltas, so the partition needs a second owner.
             match cluster.propose() {
                 Ok(proposal) if proposal.layout.roles.len() > 1 => drop(cluster.commit(proposal.id, now, out)),
                 _ => cluster.revert(),

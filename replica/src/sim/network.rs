@@ -1,4 +1,4 @@
-//! What is between the nodes: links that lose, double, delay, are cut, cut one way, or come and go.
+//! The simulated network: links that lose, duplicate and delay messages, split in one or both directions, or flap.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::Hash as _;
@@ -16,7 +16,7 @@ pub(super) enum Packet {
 }
 
 impl Packet {
-    /// Does it carry what another node lacks, as an answer?
+    /// Returns whether this is a response with repair or bootstrap data.
     fn is_bulk(&self) -> bool {
         matches!(self, Packet::Core(message) if matches!(**message, Message::Missing(..) | Message::Streamed(..)))
     }
@@ -25,18 +25,18 @@ impl Packet {
 /// The longest frame between two nodes.
 const FRAME_BYTES: usize = 256 * 1024 * 1024;
 
-/// From whom to whom.
+/// A directed link: sender and receiver.
 pub(super) type Link = (usize, usize);
 
 #[derive(Debug, Default)]
 pub(super) struct Network {
-    /// The nodes on one side of the cut.
+    /// The nodes on one side of the netsplit.
     pub(super) cut: BTreeSet<usize>,
-    /// From whom to whom nothing arrives, though the other way it may.
+    /// Links that drop everything, though the reverse direction may work.
     pub(super) one_way: BTreeSet<Link>,
-    /// Links that are up and down for so long each: faster than anybody detects.
+    /// Flapping links, with the length of each up and down phase. They flap too fast for failure detection.
     pub(super) flapping: BTreeMap<Link, u64>,
-    /// Where answers that carry much get stuck, and those that are.
+    /// Links that hold back bulk responses, with the held packets.
     pub(super) stuck: BTreeMap<Link, Vec<Packet>>,
     pub(super) loss_percent: u64,
 }
@@ -105,7 +105,7 @@ impl World<'_> {
         }
     }
 
-    /// Who dials a node that was replaced meets the one that is at its address by now.
+    /// A node that dials a replaced node reaches its successor at that address.
     fn meet_successor(&mut self, from: usize, before: NodeId) {
         let Some((_, cluster)) = &self.nodes[from].running else { return };
         let listed = cluster.view().members.nodes.get(&before).map(|member| member.peer_address);
@@ -146,7 +146,7 @@ impl World<'_> {
         self.outcome.delivered += 1;
         (from, to).hash(&mut self.trace);
         let sender = self.nodes[from].id;
-        // What arrives has been bytes on the way.
+        // Every message is encoded and decoded.
         let arrived = match packet {
             Packet::Gossip(gossip) => self.over_the_wire(&gossip).map(Packet::Gossip),
             Packet::Core(message) => self.over_the_wire(&*message).map(|message| Packet::Core(Box::new(message))),

@@ -1,4 +1,4 @@
-//! The life of a node: it starts, finds the others, handles events and does what they want done, and crashes.
+//! The life cycle of a simulated node: start, join, event handling and crash.
 
 use std::sync::Arc;
 
@@ -99,7 +99,7 @@ impl World<'_> {
         self.at(self.now_ms + REDIAL_MS, What::Find { node: n, life });
     }
 
-    /// By which a node takes its next incarnation.
+    /// The arguments for [`Incarnation::next`].
     pub(super) fn seconds_and_chance(&mut self) -> (u32, u64) {
         let chance = if self.plan.copies { self.dice.between(0, Incarnation::STRIDE) } else { 0 };
         ((self.now_ms / 100) as u32 + 1, chance)
@@ -117,7 +117,7 @@ impl World<'_> {
         node.told = Context::new();
         node.busy_until_ms = 0;
         if self.plan.sabotage == Some(Sabotage::ClockWithoutCells) {
-            // The clock, and who the numbers in it are.
+            // The clock and its actor table.
             node.disk.crash_tearing(|key| matches!(key.first(), Some(b'M' | b'A')));
         } else {
             node.disk.crash(keep);
@@ -140,7 +140,7 @@ impl World<'_> {
         let mut actions = Vec::new();
         let before = core.clock(partition()).cloned().unwrap_or_default();
         core.handle(now, event, &node.disk.visible, &mut actions);
-        // Runs of nodes that are over were filled: with events too that were lost with the disks that had them.
+        // Retiring incarnations fills gaps in the clock, which may cover events that were lost with a disk.
         let news = core.clock(partition()).map_or_else(Context::new, |clock| clock.minus(&before));
         if news.stretches().any(|(first, _)| first.actor.node == self.nodes[n].id) {
             self.minted_ms = self.now_ms;
@@ -155,8 +155,8 @@ impl World<'_> {
         }
     }
 
-    /// What has reached a node that may be about to remove everything: because it is asked to, or was, and has waited for
-    /// other requests since. Then what others have said in answer to those counts as well.
+    /// The events known to a node that may be about to clear the partition. If the clear has waited for other requests,
+    /// the answers to those count too.
     pub(super) fn known_to_one_that_clears(&mut self, n: usize, event: &Event) -> Context {
         let clears = |request: &Request| matches!(request.operation, Operation::Write(crate::Write::Clear));
         let asked = match event {
@@ -224,10 +224,10 @@ impl World<'_> {
                 self.mints(n);
                 self.core(n, Event::Reincarnate(later));
             }
-            // What rots is reported: that is the point.
+            // Alarms are expected after injected corruption.
             Action::Alarm(_) if self.plan.rot && self.now_ms > self.plan.troubled_ms => {}
-            // What only a machine had that is gone may be left in some places: they differ, which is reported and
-            // mended.
+            // Writes of a permanently lost machine may survive at some replicas. The difference is reported and
+            // repaired.
             Action::Alarm(_) if self.oracle.has_given_up() => {}
             Action::Alarm(what) => self.alarm = Some(what),
             Action::Merged(_) | Action::ClockAhead(..) | Action::Disbelieved(_) => {}

@@ -1,25 +1,25 @@
-//! The history of a run: every event as it was minted, with everything its author had seen, and every acknowledgement.
+//! The history of a run: every event as minted, with all that its author had seen, and every acknowledgement.
 //!
-//! It knows nothing of clocks, logs or merges. What follows from it is in [`checks`](crate::sim::checks).
+//! The oracle knows nothing of clocks, logs or merges. The invariants are in [`checks`](crate::sim::checks).
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::{CellId, Change, Context, Dot, Place};
 
-/// A history of events in one partition, and the judgement over it.
+/// A history of the events in one partition, against which the simulator checks its invariants.
 #[derive(Debug, Default)]
 pub struct Oracle {
     pub(super) events: BTreeMap<Dot, Change>,
     pub(super) acknowledged: BTreeSet<Dot>,
     /// What was on the disk of a machine that was turned off for good and on no other, if one ever was.
     given_up: Option<Context>,
-    /// What clocks count that nobody had when the runs were over that had written it.
+    /// Dots that clocks count as seen, but that no node had when their incarnations were retired.
     pub(super) filled: Context,
     pub(super) violation: Option<String>,
 }
 
 impl Oracle {
-    /// A machine is turned off for good, whose disk alone has this.
+    /// Records the events that are lost because the only machine that had them is shut down permanently.
     pub fn gave_up(&mut self, only_there: &Context) {
         self.given_up.get_or_insert_default().union(only_there);
     }
@@ -28,17 +28,17 @@ impl Oracle {
         self.given_up.as_ref().is_some_and(|gone| gone.contains(dot))
     }
 
-    /// Has some machine been turned off for good?
+    /// Returns whether any machine was shut down permanently.
     pub(super) fn has_given_up(&self) -> bool {
         self.given_up.is_some()
     }
 
-    /// Was it written where it is lost, and is left of it what readers had put right elsewhere?
+    /// Returns whether the event was lost with a machine, so that only its read repairs can remain.
     pub(super) fn is_left_over(&self, dot: &Dot, known: &Context) -> bool {
         self.has_given_up() && !known.contains(dot) && self.events.contains_key(dot)
     }
 
-    /// What was written here where it is lost: what it had removed readers may have removed elsewhere.
+    /// The lost events that affect this cell. Read repair may have spread their removals.
     pub(super) fn left_over<'a>(
         &'a self,
         place: &'a (Vec<u8>, CellId),
@@ -56,7 +56,7 @@ impl Oracle {
         self.events.values().filter_map(place).collect()
     }
 
-    /// Has anybody replaced or removed what this event wrote, wherever that is known by now?
+    /// Returns whether any event replaced or removed this event's entry.
     pub(super) fn has_successor(&self, dot: &Dot) -> bool {
         let place = match self.events.get(dot).map(|event| &event.place) {
             Some(Place::Cell(key, cell)) => (key.clone(), cell.clone()),
@@ -71,12 +71,12 @@ impl Oracle {
 }
 
 impl Change {
-    /// Is it about this cell alone?
+    /// Returns whether the event affects only this cell.
     pub(super) fn is_at(&self, place: &(Vec<u8>, CellId)) -> bool {
         matches!(&self.place, Place::Cell(key, id) if *key == place.0 && *id == place.1)
     }
 
-    /// Does it remove what it has seen from this cell?
+    /// Returns whether the event removes what it has seen from this cell.
     pub(super) fn reaches(&self, place: &(Vec<u8>, CellId)) -> bool {
         match &self.place {
             Place::Partition => true,

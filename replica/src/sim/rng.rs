@@ -1,11 +1,11 @@
-//! The one source of chance: SplitMix64 (Steele, Lea, Flood 2014).
+//! The simulator's only source of randomness: SplitMix64 (Steele, Lea, Flood 2014).
 
-/// A stream of numbers that the seed decides.
+/// A seeded random number generator.
 #[derive(Clone, Debug)]
 pub struct Dice(u64);
 
 impl Dice {
-    /// The stream of this seed.
+    /// Creates a generator from a seed.
     #[must_use]
     pub fn new(seed: u64) -> Self {
         Self(seed)
@@ -19,17 +19,17 @@ impl Dice {
         z ^ z >> 31
     }
 
-    /// A number below `bound`.
+    /// Returns a number below `bound`.
     pub fn below(&mut self, bound: usize) -> usize {
         (self.draw() % bound.max(1) as u64) as usize
     }
 
-    /// A number from `low` up to, not including, `high`.
+    /// Returns a number in `low..high`.
     pub fn between(&mut self, low: u64, high: u64) -> u64 {
         low + self.draw() % (high - low).max(1)
     }
 
-    /// True in so many of a hundred cases.
+    /// Returns `true` with a probability of `chance` percent.
     pub fn percent(&mut self, chance: u64) -> bool {
         self.draw() % 100 < chance
     }

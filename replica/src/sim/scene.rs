@@ -1,34 +1,32 @@
-//! Scenes: what goes wrong in an order that chance alone hardly ever finds, staged again and again with other timings.
+//! Scripted fault sequences that random faults rarely produce, repeated with varying timing.
 
 use crate::sim::network::{Link, Network};
 use crate::sim::{Fault, What, World, partition};
 use crate::{Contents, LayoutChange, NodeId};
 
-/// What is staged.
+/// A scripted fault scenario.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Scene {
-    /// All owners are cut off for so long that others stand in for them. When they are back, and have been handed what
-    /// they missed on slow disks, the power of all owners fails - or it does not, and it begins anew at once. Wants
-    /// five nodes.
+    /// All owners are cut off until stand-ins take over. They return and receive the missed writes. Then either all of
+    /// them lose power while their disks are slow, or the scenario restarts at once. Needs five nodes.
     Handover,
-    /// One owner was alone, and has written. Then it reaches only one other, slowly, while that one ceases to be an
-    /// owner and becomes one again; the third knows of nothing. Wants three nodes.
+    /// An isolated owner accepts writes. It then reaches only a second owner, over a slow link, while that one loses
+    /// and regains ownership. The third owner knows none of the writes. Needs three nodes.
     Bridge,
-    /// One that is no owner sees none, and counts for them. It begins to hand over to one of them, and is cut off again
-    /// before it is done: it counts on, while the owners set back what they were handed. Wants five nodes, and clients
-    /// that count.
+    /// An isolated stand-in accepts increments, starts to hand them over to one owner, and is cut off again. It keeps
+    /// incrementing while the owners reset what they received. Needs five nodes, and clients that use counters.
     Relapse,
 }
 
-/// Who plays what.
+/// The roles of the nodes in the current scenario.
 #[derive(Debug, Default)]
 pub(super) struct Stage {
     owners: Vec<usize>,
     alone: usize,
     bridge: usize,
-    /// Are clients silent, so that the nodes come to agree?
+    /// Whether clients pause, so that the nodes converge.
     pub(super) is_quiet: bool,
-    /// No longer than until then is anything waited for.
+    /// The time limit of the current wait.
     until_ms: u64,
 }
 
@@ -47,7 +45,7 @@ impl World<'_> {
         self.at(self.now_ms + pause_ms, What::Scene { step });
     }
 
-    /// The owners, if everybody runs.
+    /// The owners, if all nodes are running.
     fn owners_now(&self) -> Option<Vec<usize>> {
         let all_run = self.nodes.iter().all(|node| node.running.is_some());
         let (_, cluster) = self.nodes[0].running.as_ref().filter(|_| all_run)?;
@@ -165,7 +163,7 @@ impl World<'_> {
         self.now_ms < self.stage.until_ms && what(&self.network, (self.stage.alone, self.stage.bridge))
     }
 
-    /// Who would cease to own the partition if there were two replicas.
+    /// The node that would lose the partition if there were two replicas.
     fn who_leaves(&mut self) -> Option<NodeId> {
         let owners = self.owners_now()?;
         let mut stays = None;

@@ -1,21 +1,21 @@
-//! Nodes of two releases side by side: each can do what its release can, and is told no more than that.
+//! Simulates rolling upgrades: each node has the capabilities of its release, and must be sent nothing beyond them.
 
 use crate::sim::network::Packet;
 use crate::sim::{Fault, Node, What, World};
 use crate::{Capabilities, Decisions, Message, Operation, Read};
 
-/// What is decided for the whole cluster, by name.
+/// The names of the cluster metadata values.
 const NAMES: [&[u8]; 3] = [b"x", b"y", b"z"];
 
 impl Node {
-    /// Those that it knows: one of an earlier release passes them over.
+    /// The node's cluster metadata; empty if its release does not support it.
     pub(super) fn decisions(&self) -> Decisions {
         if self.can.has(Capabilities::DECISIONS) { self.decisions.clone() } else { Decisions::default() }
     }
 }
 
 impl World<'_> {
-    /// A node ends and starts as another release, mostly a later one; in the end all are of the last.
+    /// Restarts a node as another release, usually a later one. At the end all nodes run the latest.
     pub(super) fn upgrade(&mut self) {
         let rolls = self.now_ms < self.plan.troubled_ms;
         let n = self.dice.below(self.nodes.len());
@@ -37,7 +37,7 @@ impl World<'_> {
         }
     }
 
-    /// Somebody decides something at a node that knows of decisions.
+    /// Writes a metadata value at a node that supports it.
     pub(super) fn decide(&mut self) {
         if self.now_ms >= self.plan.troubled_ms {
             return;
@@ -55,7 +55,7 @@ impl World<'_> {
         self.at(self.now_ms + next, What::Decide);
     }
 
-    /// What is sent of a packet where both can do only what both can.
+    /// Downgrades a packet to the capabilities that both nodes have.
     pub(super) fn understood(&mut self, from: usize, to: usize, packet: Packet) -> Option<Packet> {
         let both = self.nodes[from].can.common(self.nodes[to].can);
         let understood = match &packet {
@@ -71,7 +71,7 @@ impl World<'_> {
         understood
     }
 
-    /// In the end everybody lives by the same decisions.
+    /// Checks that all nodes end with the same cluster metadata.
     pub(super) fn differ_in_decisions(&self) -> Option<String> {
         let mut known = self.nodes.iter().filter_map(|node| node.running.as_ref()).map(|(_, it)| it.decisions());
         let first = known.next()?;
@@ -79,8 +79,8 @@ impl World<'_> {
     }
 }
 
-/// Does a node that can do this know what it is sent? By the first byte, the number of the variant: it knows all that
-/// the first release had, and those that came with what it can do.
+/// Returns whether a node with these capabilities can decode the packet, judged by its variant number (the first byte).
+/// A node knows the base variants and those that its capabilities add.
 fn knows(can: Capabilities, packet: &Packet) -> bool {
     let bytes = match packet {
         Packet::Core(message) => postcard::to_extend(&**message, Vec::new()),
@@ -105,7 +105,7 @@ fn knows(can: Capabilities, packet: &Packet) -> bool {
     }
 }
 
-/// What the request within a message takes of whoever carries it out.
+/// The capabilities needed to execute the request in a message.
 fn asked_by(message: &Message) -> Capabilities {
     let read = match message {
         Message::Forward(_, request) | Message::ForwardRead(_, request, _) => match &request.operation {

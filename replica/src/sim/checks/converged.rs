@@ -1,5 +1,4 @@
-//! Owners converge: to equal clocks of one stretch per node, without tombstones, with nothing in their logs, and nobody
-//! else keeps anything.
+//! Owners converge to equal clocks with one interval per node, no tombstones and empty logs. Other nodes keep nothing.
 
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;
@@ -9,7 +8,7 @@ use crate::sim::{Oracle, World};
 use crate::store::Store as _;
 use crate::{CellState, Contents, Context, NodeId};
 
-/// Is there one stretch for each node, however often it has started?
+/// Returns whether the clock has one interval per node, however often the node has restarted.
 fn is_short(clock: &Context) -> bool {
     let nodes: BTreeSet<NodeId> = clock.stretches().map(|(first, _)| first.actor.node).collect();
     clock.stretches().count() == nodes.len()
@@ -57,8 +56,8 @@ impl Oracle {
 impl AtRest<'_> {
     /// Nothing is left of what was removed.
     pub(super) fn check_cleared(&self) -> Result<(), String> {
-        // The run of a machine that was turned off for good may be later than any that others have heard of: it is
-        // never closed.
+        // A machine that was shut down permanently may have an incarnation that no other node knows, and that is never
+        // closed.
         let residual = &self.state.residual;
         let is_of_one_turned_off = self.oracle.has_given_up() && residual.dots().all(|dot| !self.known.contains(&dot));
         if !residual.is_empty() && !is_of_one_turned_off {

@@ -49,7 +49,7 @@ impl Oracle {
     }
 }
 
-/// How far the event says to have seen this run of increments: what had removed them before it may be lost.
+/// The last increment of this counter run that the event has seen. An earlier event that removed them may be lost.
 fn marks(event: &Change, run: &Dot) -> Option<u64> {
     let seen = match &event.entry.as_ref()?.content {
         Content::Value { seen, .. } | Content::Reset { seen } => seen,

@@ -1,10 +1,10 @@
-//! Dots are unique: none names two writes, and none is told to a client that did not write it.
+//! Dots are unique: none names two writes, and none is acknowledged to a client that did not write it.
 
 use crate::sim::Oracle;
 use crate::{Change, Context, Dot, Place};
 
 impl Oracle {
-    /// An event was minted.
+    /// Records a minted event.
     pub fn minted(&mut self, change: &Change) {
         match self.events.insert(change.dot, change.clone()) {
             Some(before) if before != *change => {
@@ -14,8 +14,9 @@ impl Oracle {
         }
     }
 
-    /// An event that removes everything was minted by a node that these events had reached: it may say to have seen no
-    /// others, but for what it has minted itself before, and for those that another one of its kind had seen.
+    /// Checks an event that clears the partition, minted by a node that had received `known`.
+    ///
+    /// It may claim to have seen only those events, its author's earlier ones, and those that another clear had seen.
     pub fn cleared(&mut self, change: &Change, known: &Context) {
         let mut may_be_seen = known.clone();
         may_be_seen.extend((1..change.dot.counter).map(|counter| Dot { counter, ..change.dot }));
@@ -30,8 +31,8 @@ impl Oracle {
         }
     }
 
-    /// A client was told that its write holds, and that these are the dots of it: of no other write, or it could remove
-    /// with them what it has never read.
+    /// Records the dots acknowledged for a write. They must belong to no other write, or the client could use them to
+    /// remove entries that it never read.
     pub fn acknowledged(&mut self, dots: &Context) {
         for dot in dots.dots() {
             if !self.acknowledged.insert(dot) {

@@ -1,12 +1,12 @@
-//! Layouts are legal: as many owners of each partition as there should be, on nodes that bear something, no more of
-//! them in one zone than must be; and in the end one layout is left, and its owners have everything.
+//! Layouts are valid: each partition has the right number of owners, all with roles, and no zone holds more than it
+//! must. At the end one layout is left, and its owners have bootstrapped.
 
 use std::collections::BTreeMap;
 
 use crate::sim::{World, partition};
 use crate::{Layout, NodeId, PartitionId, View};
 
-/// What is wrong with a layout by itself.
+/// Returns a layout's first violation, if any.
 fn flaw(layout: &Layout) -> Option<String> {
     let wanted = usize::from(layout.replicas).min(layout.roles.len());
     let zone = |node: &NodeId| layout.roles.get(node).map(|role| role.zone.as_str());
@@ -25,7 +25,7 @@ fn flaw(layout: &Layout) -> Option<String> {
 }
 
 impl World<'_> {
-    /// A node sees the cluster so.
+    /// Checks the layouts in a node's new view.
     pub(in crate::sim) fn check_layouts(&mut self, view: &View) {
         for (commit, layout) in view.members.layouts.iter() {
             if self.layouts.insert(*commit) {

@@ -1,13 +1,13 @@
-//! No acknowledged write is lost: every owner has had it in the end, and has it still unless another write had seen it.
+//! No acknowledged write is lost: every owner receives it, and keeps it unless a later write has seen it.
 //!
-//! What was on the disk of a machine that is turned off for good, and nowhere else, goes with it.
+//! The exception is a write that was only on the disk of a machine that is shut down permanently.
 
 use crate::Context;
 use crate::sim::Oracle;
 use crate::sim::checks::AtRest;
 
 impl Oracle {
-    /// A node counts this as seen, of which it has nothing: it says that the runs are over which could have written it.
+    /// Records dots that a node counts as seen without having them, because it retired their incarnations.
     pub fn filled(&mut self, void: &Context) {
         if let Some(dot) = self.acknowledged.iter().find(|dot| void.contains(dot) && !self.is_given_up(dot)) {
             self.complain(format!("{dot} was acknowledged, and is counted as seen by a node that has never had it"));
@@ -26,7 +26,7 @@ impl Oracle {
 
 impl AtRest<'_> {
     pub(super) fn check_lost(&self) -> Result<(), String> {
-        // What was written where it is lost may have removed something that readers put right elsewhere.
+        // A write on a lost disk may have removed entries, and read repair may have spread that removal.
         let is_removed = |dot| self.oracle.left_over(self.place, self.known).any(|event| event.seen.contains(dot));
         let mut lost = self.expected.iter().filter(|(dot, _)| self.state.live.get(dot).is_none() && !is_removed(dot));
         lost.next().map_or(Ok(()), |(dot, entry)| Err(format!("lost: {dot} {entry:?} is not live")))

@@ -1,7 +1,7 @@
-//! What a majority of the owners has taken, every later read of a majority shows - or something that has replaced it.
+//! Every majority read returns each earlier majority write, or something that replaced it.
 //!
-//! That is what quorums are for, and it holds through crashes, cuts and moves. It does not where an owner's disk is
-//! replaced by an older copy of it: from then on nothing is compared.
+//! This holds through crashes, netsplits and moves. It does not hold once an owner's disk is restored from an older
+//! copy, so checking stops then.
 
 use std::collections::BTreeMap;
 
@@ -51,7 +51,7 @@ impl Majorities {
             Read::Cells(cells) => cells.contains(cell),
             _ => false,
         };
-        // What has ended is not shown.
+        // Expired entries are not returned.
         if oracle.has_deadline(&request.key) {
             return None;
         }

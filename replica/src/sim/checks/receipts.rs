@@ -1,11 +1,11 @@
-//! Receipts are true: who is said to hold a write on disk does.
+//! Receipts are accurate: a node that is listed as holding a write on disk does.
 
 use crate::sim::{World, partition};
 use crate::{AckLevel, Holder, Part, Written};
 
 impl World<'_> {
-    /// Who is said to hold a write on disk does - or has dropped it, because every owner has it; it may hold later
-    /// things by the time the answer arrives. Where owners change, so may they.
+    /// Checks that each listed node has the write on disk, or dropped it because every owner has it. Skipped if owners
+    /// may change.
     pub(in crate::sim) fn check_receipt(&mut self, written: &Written) {
         self.outcome.stood_in += written.receipt.nodes(Part::StandIn).count() as u64;
         if self.plan.moves() {

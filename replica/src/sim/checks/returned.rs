@@ -1,4 +1,4 @@
-//! Nothing removed comes back, and nothing is there that nobody wrote.
+//! No removed entry is resurrected, and every entry was written by some event.
 
 use crate::sim::Oracle;
 use crate::sim::checks::{AtRest, is_reset};

@@ -9,8 +9,9 @@ use crate::{Answer, CellId, CellState, Context, Dot, Failure, Operation, Read, R
 /// How many gone dots a session remembers.
 const GONE: usize = 64;
 
-/// A client that keeps to what it has seen, with several requests under way at once: it asks with [`seen`](Self::seen)
-/// as [`Request::session`], and [hears](Self::hear) every answer.
+/// A client session that checks its guarantees, with any number of requests in flight.
+///
+/// Send [`seen`](Self::seen) as [`Request::session`], and pass every answer to [`hear`](Self::hear).
 #[derive(Debug, Default)]
 pub struct Session {
     seen: Context,
@@ -21,19 +22,19 @@ pub struct Session {
 }
 
 impl Session {
-    /// What it has seen by now.
+    /// Returns the session's clock.
     #[must_use]
     pub fn seen(&self) -> &Context {
         &self.seen
     }
 
-    /// What is wrong with an answer, if it is older than what was asked with.
+    /// Records an answer, and returns a violation if it is older than the clock in the request.
     pub fn hear(&mut self, request: &Request, answer: &Answer) -> Option<String> {
         let asked_with = request.session.as_deref()?;
         let seen = match answer {
             Answer::Found(found) => found.seen.as_deref()?,
             Answer::Written(written) => written.seen.as_deref()?,
-            // What it has seen was lost with a disk, or is out of reach: it begins anew.
+            // The session's events were lost with a disk or are unreachable, so it starts over.
             Answer::Failed(Failure::Behind { .. }) => {
                 *self = Self::default();
                 return None;
@@ -74,7 +75,7 @@ impl Session {
     }
 }
 
-/// What is alive and a value: how far counters were reset is forgotten, and may be told again.
+/// The dots of live values. Counter resets are left out, as they may be discarded and reappear.
 fn values(state: &CellState) -> impl Iterator<Item = Dot> {
     state.live.iter().filter(|(_, entry)| matches!(entry.content, Content::Value { .. })).map(|(dot, _)| *dot)
 }

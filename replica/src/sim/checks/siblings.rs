@@ -1,7 +1,7 @@
-//! Siblings are bounded by what was concurrent: of two that are shown together, neither had seen the other.
+//! Siblings are concurrent: of two that a read returns together, neither had seen the other.
 //!
-//! Where replicas move that is so only once everybody has everything: what a stream has brought that was interrupted
-//! stands without a clock beside what the next one brings.
+//! While replicas move, this holds only after convergence: entries from an interrupted transfer have no clock, and
+//! remain beside those of the next transfer.
 
 use crate::sim::Oracle;
 use crate::{CellId, CellState};
