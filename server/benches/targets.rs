@@ -1,10 +1,13 @@
-//! The bars of the server: throughput beside redis-server driven by redis-benchmark, CPU per command, three nodes,
-//! memory, overload, and latency beside a node that stalls. One run on one machine.
+//! Measures the server against redis-server and against fixed targets: throughput under redis-benchmark, CPU per
+//! command, three nodes, memory, overload, and latency while a node stalls. It is one run on one machine.
 //!
-//! `cargo bench -p server --bench targets [-- part of a name ..]` (needs Debian's packages redis-server and redis-tools;
-//! about seven minutes for everything). Both servers promise the same: `everysec` is `appendfsync everysec` beside
-//! `--durability interval`, `always` is `appendfsync always` beside `--durability always`. A line per figure,
-//! tab-separated: name, ours, peer or bar, ratio. `BARS_PROGRAM` names another build of `dotted` to be measured.
+//! `cargo bench -p server --bench targets [-- part of a name ..]` needs Debian's packages redis-server and redis-tools,
+//! and takes about seven minutes in full. Both servers run with the same durability: `appendfsync everysec` against
+//! `--durability interval`, and `appendfsync always` against `--durability always`.
+//!
+//! The output has one tab-separated line per figure: name, ours, peer or target, ratio. A ratio is printed only against
+//! a peer measured in the same run. A constant is printed as a target, with `met` or `missed` in the last column.
+//! `BARS_PROGRAM` names another build of `dotted` to measure.
 
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::net::TcpStream;
@@ -14,17 +17,17 @@ use std::time::{Duration, Instant};
 
 const COMMANDS: [&str; 7] = ["set", "get", "incr", "sadd", "hset", "lpush", "zadd"];
 const REDIS_PORT: u16 = 27_379;
-/// Per second, of three nodes together: Dynomite over Redis on such a machine.
+/// Target commands per second for three nodes together. They come from Dynomite over Redis on another machine.
 const THREE_NODES_SET: f64 = 54_000.0;
 const THREE_NODES_GET: f64 = 51_000.0;
-/// Resident, with a million keys of 16 bytes and values of 3.
+/// Target resident memory with a million 16-byte keys and 3-byte values.
 const MILLION_KEYS_MB: f64 = 210.0;
-/// The p99 beside a node that stalls for 100 ms now and then, by the p99 of healthy ones.
+/// Target ratio of the p99 while a node periodically stalls for 100 ms to the p99 of a healthy cluster.
 const STALLED_RATIO: f64 = 2.0;
 
-/// Of the greatest throughput, with ten times as many requests under way as that takes.
+/// Target fraction of peak throughput under ten times the concurrency that reaches the peak.
 const OVERLOAD_GOODPUT: f64 = 0.8;
-/// Until one client is answered as before once that is over.
+/// Target time for one client's latency to recover after the overload.
 const OVERLOAD_RECOVERY: Duration = Duration::from_secs(5);
 
 struct Server(Child);
@@ -36,7 +39,7 @@ impl Drop for Server {
     }
 }
 
-/// What to measure: everything, or what has one of these in its name.
+/// The name filters from the command line. No filter selects every benchmark.
 struct Chosen(Vec<String>);
 
 impl Chosen {
@@ -49,7 +52,7 @@ fn main() {
     let chosen = Chosen(std::env::args().skip(1).filter(|argument| !argument.starts_with("--")).collect());
     let scratch = tempfile::tempdir().expect("a scratch directory");
     println!("machine\t{} cores\tfdatasync of 100 bytes {:?}", cores(), sync_time(scratch.path()));
-    println!("name\tours\tpeer or bar\tratio");
+    println!("name\tours\tpeer or target\tratio");
     for (promise, durability, prefix) in [("everysec", "interval", ""), ("always", "always", "always-")] {
         beside_redis(&chosen, &scratch.path().join(promise), promise, durability, prefix);
     }
@@ -62,7 +65,7 @@ fn main() {
     three_nodes(&chosen, &scratch.path().join("three"));
 }
 
-/// One node and one redis-server that promise the same.
+/// Compares one node with one redis-server at the same durability.
 fn beside_redis(chosen: &Chosen, directory: &Path, promise: &str, durability: &str, prefix: &str) {
     let mut loads: Vec<(String, Load)> = Vec::new();
     for pipeline in [1, 16] {
@@ -84,7 +87,7 @@ fn beside_redis(chosen: &Chosen, directory: &Path, promise: &str, durability: &s
     let redis = redis(directory, promise, REDIS_PORT);
     let (one, port, _) = dotted(&directory.join("one"), &["--durability", durability]);
     for (name, load) in loads {
-        // In turns, as a shared machine's speed drifts: the pair with the middle ratio counts.
+        // Alternate the servers, as a shared machine's speed drifts, and report the pair with the median ratio.
         let mut pairs = [(); 3].map(|()| (load.run(port, &one), load.run(REDIS_PORT, &redis)));
         let ratio = |((ours, _), (theirs, _)): &((f64, f64), (f64, f64))| ours / theirs;
         pairs.sort_by(|one, other| ratio(one).total_cmp(&ratio(other)));
@@ -107,11 +110,10 @@ fn million_keys(chosen: &Chosen, directory: &Path) {
     }
     std::thread::sleep(Duration::from_secs(2));
     let ours = resident_mb(one.0.id());
-    println!("rss-1M-keys-mb\t{ours:.0}\t{MILLION_KEYS_MB:.0}\t{:.2}", ours / MILLION_KEYS_MB);
+    println!("rss-1M-keys-mb\t{ours:.0}\ttarget <= {MILLION_KEYS_MB:.0}\t{}", verdict(ours <= MILLION_KEYS_MB));
 }
 
-/// One node with 50 clients of 16 commands at a time, which it takes as fast as it can, and with ten times as many
-/// clients.
+/// Saturates one node with 50 clients and pipelines of 16, then overloads it with ten times as many clients.
 fn overload(chosen: &Chosen, directory: &Path) {
     if !chosen.has("overload-goodput") && !chosen.has("overload-recovery-s") {
         return;
@@ -120,20 +122,20 @@ fn overload(chosen: &Chosen, directory: &Path) {
     let peak = Load { command: "set", pipeline: 16, value_bytes: 100, keys: 100_000, clients: 50 };
     let best = (0..3).map(|_| peak.requests_per_second(port)).fold(0.0, f64::max);
     let mut client = Client::new(port);
-    let healthy = slowest_hundredth(&mut client);
+    let healthy = p99_latency(&mut client);
     let beyond = Load { clients: 500, ..peak }.requests_per_second(port);
     let over = Instant::now();
-    while slowest_hundredth(&mut client) > 2 * healthy && over.elapsed() < 4 * OVERLOAD_RECOVERY {}
+    while p99_latency(&mut client) > 2 * healthy && over.elapsed() < 4 * OVERLOAD_RECOVERY {}
     println!(
-        "overload-goodput\t{beyond:.0}/s of {best:.0}/s\t{OVERLOAD_GOODPUT}\t{:.2}",
-        beyond / best / OVERLOAD_GOODPUT
+        "overload-goodput\t{beyond:.0}/s of {best:.0}/s\ttarget >= {OVERLOAD_GOODPUT} of peak\t{}",
+        verdict(beyond / best >= OVERLOAD_GOODPUT)
     );
-    let (took, bar) = (over.elapsed().as_secs_f64(), OVERLOAD_RECOVERY.as_secs_f64());
-    println!("overload-recovery-s\t{took:.2}\t{bar}\t{:.2}", took / bar);
+    let (took, target) = (over.elapsed().as_secs_f64(), OVERLOAD_RECOVERY.as_secs_f64());
+    println!("overload-recovery-s\t{took:.2}\ttarget <= {target}\t{}", verdict(took <= target));
 }
 
-/// What the slowest hundredth of some hundred commands of one client take, at least.
-fn slowest_hundredth(client: &mut Client) -> Duration {
+/// Measures the p99 latency of 500 commands from one client.
+fn p99_latency(client: &mut Client) -> Duration {
     let mut times: Vec<Duration> = (0..500)
         .map(|n| {
             let asked = Instant::now();
@@ -164,31 +166,31 @@ fn three_nodes(chosen: &Chosen, directory: &Path) {
     });
     let apart = [REDIS_PORT, REDIS_PORT + 1, REDIS_PORT + 2];
     let _redis = apart.map(|port| redis(&directory.join(port.to_string()), "everysec", port));
-    for (name, command, bar) in [(names[0], "set", THREE_NODES_SET), (names[1], "get", THREE_NODES_GET)] {
+    for (name, command, target) in [(names[0], "set", THREE_NODES_SET), (names[1], "get", THREE_NODES_GET)] {
         if chosen.has(name) {
             let load = Load { command, pipeline: 1, value_bytes: 100, keys: 100_000, clients: 17 };
             let ours = load.together(nodes.iter().map(|(_, port)| *port));
-            println!("{name}\t{ours:.0}/s\t{bar:.0}/s\t{:.2}", ours / bar);
-            // The bar is of another machine. This says what the same clients get here where nothing is replicated.
+            println!("{name}\t{ours:.0}/s\ttarget >= {target:.0}/s\t{}", verdict(ours >= target));
+            // For comparison: the same clients against one unreplicated Redis.
             let theirs = load.together([REDIS_PORT; 3]);
             println!("{name}-by-one-redis\t{ours:.0}/s\t{theirs:.0}/s\t{:.2}", ours / theirs);
-            // And where three processes share the cores as the nodes do, but never speak to each other.
+            // And against three independent Redis processes that share the cores as the nodes do.
             let theirs = load.together(apart);
             println!("{name}-by-three-redis\t{ours:.0}/s\t{theirs:.0}/s\t{:.2}", ours / theirs);
         }
     }
     if chosen.has(names[2]) {
-        // Or the healthy ones would be measured while they tidy up after the load.
+        // Otherwise the healthy baseline would include background work left by the load.
         nodes.iter().for_each(|(node, _)| wait_until_quiet(node.0.id()));
         stalled(nodes[0].0.0.id(), nodes[1].1);
     }
 }
 
-/// One client of a healthy node, which reads any key and writes those that healthy nodes coordinate, while another one
-/// is stopped for 100 ms in every 400.
+/// Measures one client of a healthy node while another node is stopped for 100 ms in every 400. The client reads all
+/// keys, and writes those that healthy nodes coordinate.
 fn stalled(stalls: u32, port: u16) {
     let mut client = Client::new(port);
-    // By CLUSTER SLOTS the coordinator of a range stands first.
+    // The coordinator is first in the preference list.
     let mut keys = Vec::new();
     for n in 0..2_000 {
         let key = format!("stall{n}");
@@ -232,14 +234,18 @@ fn stalled(stalls: u32, port: u16) {
         beside
     });
     let ratio = beside / healthy;
-    println!("stalled-p99-ratio\t{ratio:.2}\t{STALLED_RATIO}\t{:.2}", ratio / STALLED_RATIO);
+    println!("stalled-p99-ratio\t{ratio:.2}\ttarget <= {STALLED_RATIO}\t{}", verdict(ratio <= STALLED_RATIO));
+}
+
+fn verdict(is_met: bool) -> &'static str {
+    if is_met { "met" } else { "missed" }
 }
 
 fn cores() -> usize {
     std::thread::available_parallelism().map_or(1, usize::from)
 }
 
-/// The median of what one small durable append costs here: every figure depends on it.
+/// Measures the median time of a small durable append, on which every figure depends.
 fn sync_time(directory: &Path) -> Duration {
     let mut file = std::fs::File::create(directory.join("sync")).expect("a file");
     let mut times: Vec<Duration> = (0..100)
@@ -288,12 +294,12 @@ fn info(port: u16) -> std::io::Result<String> {
 fn wait_for(port: u16, wanted: &str) {
     let deadline = Instant::now() + Duration::from_secs(30);
     while !info(port).is_ok_and(|text| text.contains(wanted)) {
-        assert!(Instant::now() < deadline, "port {port} never says {wanted:?}");
+        assert!(Instant::now() < deadline, "port {port} never reported {wanted:?}");
         std::thread::sleep(Duration::from_millis(50));
     }
 }
 
-/// What redis-benchmark is to do.
+/// The parameters of a redis-benchmark run.
 #[derive(Clone, Copy)]
 struct Load {
     command: &'static str,
@@ -345,22 +351,22 @@ impl Load {
     }
 }
 
-/// What the process has used of the processors so far.
+/// Returns the CPU time that the process has used.
 fn cpu_seconds(process: u32) -> f64 {
     const TICKS_PER_SECOND: f64 = 100.0;
-    let stat = std::fs::read_to_string(format!("/proc/{process}/stat")).expect("Linux tells");
+    let stat = std::fs::read_to_string(format!("/proc/{process}/stat")).expect("/proc is readable");
     let fields: Vec<&str> = stat.rsplit(") ").next().unwrap_or_default().split(' ').collect();
     let ticks = |at: usize| fields.get(at).and_then(|field| field.parse::<f64>().ok()).expect("a number");
     (ticks(11) + ticks(12)) / TICKS_PER_SECOND
 }
 
 fn resident_mb(process: u32) -> f64 {
-    let status = std::fs::read_to_string(format!("/proc/{process}/status")).expect("Linux tells");
+    let status = std::fs::read_to_string(format!("/proc/{process}/status")).expect("/proc is readable");
     let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:")).expect("it is running");
     line.trim().trim_end_matches(" kB").parse::<f64>().expect("a number") / 1_024.0
 }
 
-/// One member more, in a small set and in a large one: time and bytes must not depend on the size.
+/// Compares adding a member to a small set and to a large one. Time and bytes must not depend on the size.
 fn growing_set(port: u16, process: u32) {
     const ADDS: u32 = 2_000;
     let mut client = Client::new(port);
@@ -386,9 +392,9 @@ fn growing_set(port: u16, process: u32) {
     );
 }
 
-/// What the process has handed to the disk.
+/// Returns the number of bytes that the process has written to disk.
 fn written_bytes(process: u32) -> u64 {
-    let io = std::fs::read_to_string(format!("/proc/{process}/io")).expect("Linux tells");
+    let io = std::fs::read_to_string(format!("/proc/{process}/io")).expect("/proc is readable");
     io.lines()
         .find_map(|line| line.strip_prefix("write_bytes: "))
         .and_then(|bytes| bytes.parse().ok())
@@ -426,7 +432,7 @@ impl Client {
         line.trim_end().to_owned()
     }
 
-    /// The texts of one reply, however deep.
+    /// Reads one reply and flattens it into strings.
     fn texts_of_one(&mut self, texts: &mut Vec<String>) {
         let line = self.line();
         let count = line.get(1..).and_then(|count| count.parse::<i64>().ok());

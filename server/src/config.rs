@@ -1,4 +1,4 @@
-//! What an operator chooses: flags at the start, and `CONFIG GET`/`SET` while the node runs.
+//! Node settings: the flags of `dotted serve`, and the values that `CONFIG SET` changes at run time.
 
 pub mod notify_flags;
 pub mod sources;
@@ -23,10 +23,10 @@ use crate::storage::engine::EngineKind;
 
 /// The longest key, channel, consumer group or consumer. Members and fields may be as long as values.
 pub const MAX_NAME_BYTES: u64 = 16 * 1024;
-/// The greatest value that can be allowed: several siblings of it still fit one message between nodes.
+/// The upper bound of `--max-value-bytes`. Several siblings of this size still fit in one message between nodes.
 pub const MAX_VALUE_BYTES: u64 = 32 * 1024 * 1024;
 
-/// What each number that `CONFIG SET` changes may be.
+/// The valid ranges of the numeric run-time settings.
 const QUORUM: RangeInclusive<u64> = 0..=9;
 const STRICT: RangeInclusive<u64> = 0..=1;
 const CROSS_SLOT: RangeInclusive<u64> = 0..=1;
@@ -49,13 +49,13 @@ const BACKLOG_BYTES: RangeInclusive<u64> = 1024 * 1024..=1 << 40;
 const STREAM_BYTES_PER_S: RangeInclusive<u64> = 64 * 1024..=1 << 40;
 const STREAM_LATENCY_MS: RangeInclusive<u64> = 1..=60_000;
 
-/// Who decides what a node bears that joins.
+/// The policy for assigning partitions to joining nodes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
 pub enum Placement {
-    /// The cluster: every member bears the same, until an operator commits a layout.
+    /// Every member gets an equal share of the partitions, until an operator commits a layout.
     #[default]
     Automatic,
-    /// Operators: the first node begins with a layout, and whoever joins bears nothing before the next is committed.
+    /// The first node starts with a layout, and a joining node gets no partitions until an operator commits a new one.
     Planned,
 }
 
@@ -94,218 +94,222 @@ impl TypedValueParser for Label {
     }
 }
 
-/// The flags of `dotted serve`. Each is a setting of the configuration file and of the environment as well, by its own
-/// name: see
-/// [`configuration`](crate::config::sources).
+/// The flags of `dotted serve`. Each can also be set in the environment or the configuration file: see [`sources`].
 #[derive(Args, Clone, Debug)]
 pub struct ServeOptions {
-    /// A file of settings (TOML) with the names of these flags.
+    /// Read settings from this TOML file. Its keys are the names of these flags.
     #[arg(long, value_name = "FILE")]
     pub config: Option<PathBuf>,
-    /// Print what is in force and where each setting comes from, in the form of such a file, and end.
+    /// Print the effective settings and the source of each, as a configuration file, and exit.
     #[arg(long)]
     pub print_config: bool,
-    /// Where clients connect.
+    /// The address to listen on for Redis clients.
     #[arg(long, value_parser = resolved, default_value = "127.0.0.1:6379", value_name = "HOST:PORT")]
     pub listen: SocketAddr,
-    /// Where other nodes connect [default: the client port + 10000].
+    /// The address to listen on for other nodes [default: the client port + 10000].
     #[arg(long, value_parser = resolved, value_name = "HOST:PORT")]
     pub peer_listen: Option<SocketAddr>,
-    /// Where HTTP is spoken: keys as JSON, health, metrics, and a page about the node [default: nowhere].
+    /// The address to listen on for HTTP: the key API, health checks, metrics and the web page [default: disabled].
     #[arg(long, value_parser = resolved, value_name = "HOST:PORT")]
     pub http: Option<SocketAddr>,
-    /// Encryption, of clients' connections and of links between nodes.
+    /// TLS settings for client connections and links between nodes.
     #[command(flatten)]
     pub tls: TlsOptions,
-    /// The peer address of any node of the cluster to join; a name is looked up until it is known and somebody answers.
+    /// Join the cluster of the node at this peer address. A host name is looked up repeatedly until it resolves and a
+    /// node responds.
     #[arg(long, value_name = "HOST:PEER-PORT", value_parser = Place::with_port)]
     pub join: Option<Place>,
-    /// Where clients and other nodes reach this one, if not where it listens (0.0.0.0, a container): the host, and the
-    /// client port if that is another too.
+    /// The host, and optionally the client port, that this node advertises to clients and other nodes. Set it if the
+    /// listen address is not reachable as written (0.0.0.0, a container).
     #[arg(long, value_name = "HOST[:PORT]")]
     pub advertise: Option<Place>,
-    /// Where other nodes reach it, if not at the host of --advertise and the port of --peer-listen.
+    /// The address that this node advertises to other nodes [default: the host of --advertise and the port of
+    /// --peer-listen].
     #[arg(long, value_name = "HOST[:PORT]")]
     pub peer_advertise: Option<Place>,
-    /// Where the data is kept.
+    /// The data directory.
     #[arg(long, default_value = "dotted-data", value_name = "DIR")]
     pub data: PathBuf,
-    /// What keeps the data; a directory stays with the engine it was made by. That of memory keeps nothing when the
-    /// node stops.
+    /// The storage engine. A data directory can only be opened by the engine that created it. The memory engine loses
+    /// all data when the node stops.
     #[arg(long, value_enum, default_value_t = EngineKind::Fjall)]
     pub engine: EngineKind,
-    /// What to do if the data is damaged.
+    /// The action to take at startup if the stored data is damaged.
     #[arg(long, value_enum, default_value_t = WhenDamaged::Recover)]
     pub when_damaged: WhenDamaged,
-    /// Keep nothing on disk: --engine memory, whatever else is said.
+    /// Keep nothing on disk. Equivalent to --engine memory, and overrides --engine.
     #[arg(long)]
     pub in_memory: bool,
-    /// When a write is answered.
+    /// The durability that a write must reach before it is acknowledged.
     #[arg(long, value_enum, default_value_t = Durability::Always)]
     pub durability: Durability,
-    /// What people call this node [default: its peer address].
+    /// The node's name in logs, replies and tools [default: its peer address].
     #[arg(long, value_parser = Label)]
     pub name: Option<String>,
-    /// Replicas of each partition, decided by the first node of a cluster.
+    /// The number of replicas of each partition. Only the first node of a cluster sets it.
     #[arg(long, default_value_t = replica::DEFAULT_REPLICAS, value_parser = clap::value_parser!(u8).range(1..=9))]
     pub replicas: u8,
-    /// Keep all keys in one slot, as a Redis does that is no cluster: scripts, transactions and moves between keys take any
-    /// keys, and one core of each owner does all the work. Decided by the first node of a cluster, for ever.
+    /// Keep all keys in one slot, like a standalone Redis. Scripts, transactions and moves between keys can then use
+    /// any keys, but one core of each owner does all the work. The first node of a cluster sets this permanently.
     #[arg(long)]
     pub one_slot: bool,
-    /// With --join: bring the keys that this node has of the time when it was alone. They are merged with those of the
-    /// cluster, key by key, as after a cut.
+    /// With --join: merge the keys that this node stored while standalone into the cluster, key by key, as after a
+    /// netsplit.
     #[arg(long, requires = "join")]
     pub bring_keys: bool,
-    /// Go on as a cluster of its own with what is in the data directory, and forget all other members for good: to look at
-    /// what a node has that was removed, or at one of many that are lost. Each start with it forgets those that have joined since.
+    /// Run as a one-node cluster on the existing data, and permanently forget all other members. Use it to read the
+    /// data of a removed node, or of a survivor when the others are lost. Every start with this flag also forgets
+    /// members that have joined since.
     #[arg(long, conflicts_with = "join")]
     pub alone: bool,
-    /// Who decides what a node bears that joins, decided by the first node of a cluster.
+    /// The policy for assigning partitions to joining nodes. Only the first node of a cluster sets it.
     #[arg(long, value_enum, default_value_t = Placement::Automatic)]
     pub placement: Placement,
-    /// Worker threads, each with its share of the partitions [default: half the cores].
+    /// The number of worker threads. Each handles a share of the partitions [default: half the cores].
     #[arg(long, value_parser = clap::value_parser!(u16).range(1..=256))]
     pub workers: Option<u16>,
-    /// The longest value, member or field, in bytes.
+    /// The maximum size of a value, member or field, in bytes.
     #[arg(long, default_value_t = 16 * 1024 * 1024, value_name = "BYTES", value_parser = clap::value_parser!(u64).range(VALUE_BYTES))]
     pub max_value_bytes: u64,
-    /// The longest key, channel, consumer group or consumer, in bytes.
+    /// The maximum length of a key, channel, consumer group or consumer name, in bytes.
     #[arg(long, default_value_t = MAX_NAME_BYTES, value_name = "BYTES", value_parser = clap::value_parser!(u64).range(KEY_BYTES))]
     pub max_key_bytes: u64,
-    /// Nodes that must answer a read; 0: the majority of the owners. This and what follows up to the flags of how a
-    /// node ends can be changed while it runs (CONFIG SET).
+    /// The number of nodes that must respond to a read. 0: a majority of the owners.
     #[arg(long, default_value_t = 0, value_name = "NODES", value_parser = clap::value_parser!(u64).range(QUORUM))]
     pub read_quorum: u64,
-    /// Nodes that must hold a write; 0: the majority of the owners.
+    /// The number of nodes that must acknowledge a write. 0: a majority of the owners.
     #[arg(long, default_value_t = 0, value_name = "NODES", value_parser = clap::value_parser!(u64).range(QUORUM))]
     pub write_quorum: u64,
-    /// 1: only owners count, whoever stands in for them.
+    /// 1: only owners count towards a quorum. 0: stand-ins count too (sloppy quorum).
     #[arg(long, default_value_t = 0, value_name = "0|1", value_parser = clap::value_parser!(u64).range(STRICT))]
     pub strict_quorum: u64,
-    /// 1: what decides by what is there (SET .. NX, scripts, transactions) asks a majority of the owners first, and fails
-    /// without them; 0: its coordinator decides.
+    /// 1: conditional commands (SET NX, scripts, transactions) first read from a majority of owners, and fail without
+    /// one. 0: they use the coordinator's copy.
     #[arg(long, default_value_t = 0, value_name = "0|1", value_parser = clap::value_parser!(u64).range(CONDITIONAL))]
     pub conditional_quorum: u64,
-    /// A plain write that was passed on to a node which is gone since goes to the next owner; 1: if that node's process has
-    /// ended, 2: also if it is silent or cut off, and may come back with it, 0: never.
+    /// Resend a forwarded plain write to the next owner if its coordinator fails. 0: never. 1: if the coordinator's
+    /// process has exited. 2: also if it is unresponsive or cut off, although it may come back with the first copy of
+    /// the write.
     #[arg(long, default_value_t = 1, value_name = "0|1|2", value_parser = clap::value_parser!(u64).range(RETRY))]
     pub retry_writes: u64,
-    /// 0: a transaction whose keys are in several slots is refused; 1: it is a batch for each partition.
+    /// 1: a transaction with keys in several slots runs as one batch per partition. 0: it is rejected.
     #[arg(long, default_value_t = 1, value_name = "0|1", value_parser = clap::value_parser!(u64).range(CROSS_SLOT))]
     pub cross_slot_transactions: u64,
-    /// 1: say cluster_enabled:1, as redis-cli --cluster check wants it; clients of a single server may not like it.
+    /// 1: INFO reports cluster_enabled:1, which redis-cli --cluster check requires but standalone clients may reject.
+    /// 0: it reports cluster_enabled:0.
     #[arg(long, default_value_t = 0, value_name = "0|1", value_parser = clap::value_parser!(u64).range(ANNOUNCE))]
     pub announce_cluster: u64,
-    /// What this node keeps for owners that do not answer, in bytes.
+    /// The maximum number of bytes that this node holds as a stand-in for unreachable owners.
     #[arg(long, default_value_t = 256 * 1024 * 1024, value_name = "BYTES", value_parser = clap::value_parser!(u64).range(STAND_IN_BYTES))]
     pub stand_in_bytes: u64,
-    /// What this node remembers of what owners have missed that are away, in bytes; beyond that they are copied
-    /// everything.
+    /// The maximum size, in bytes, of this node's log of writes that unreachable owners have missed. Beyond it, those
+    /// owners get a full copy instead.
     #[arg(long, default_value_t = 256 * 1024 * 1024, value_name = "BYTES", value_parser = clap::value_parser!(u64).range(LOG_BYTES))]
     pub log_max_bytes: u64,
-    /// When a request fails for want of owners.
+    /// Fail a request that has not reached its quorum after this many milliseconds.
     #[arg(long, default_value_t = 2_000, value_name = "MS", value_parser = clap::value_parser!(u64).range(TIMEOUT_MS))]
     pub timeout_ms: u64,
-    /// How many bytes one command, transaction or script may read for its reply, and how many it may write. One that
-    /// needs more is refused and changes nothing.
+    /// The maximum number of bytes that one command, transaction or script may read for its reply, and the maximum that
+    /// it may write. One that needs more is rejected and changes nothing.
     #[arg(long, default_value_t = 256 * 1024 * 1024, value_name = "BYTES", value_parser = clap::value_parser!(u64).range(COMMAND_BYTES))]
     pub command_memory_bytes: u64,
-    /// While an owner of a key does not answer, the others remove the key once it has been expired for this long. 0: never.
+    /// While an owner of a key is unreachable, the other owners remove the key once it has been expired for this many
+    /// milliseconds. 0: never.
     #[arg(long, default_value_t = 3_600_000, value_name = "MS", value_parser = clap::value_parser!(u64).range(GRACE_MS))]
     pub expiry_grace_ms: u64,
-    /// A script that runs longer than this is stopped, and its writes are rolled back.
+    /// Stop a script that runs longer than this many milliseconds, and roll back its writes.
     #[arg(long, default_value_t = 5_000, value_name = "MS", value_parser = clap::value_parser!(u64).range(SCRIPT_MS))]
     pub lua_time_limit: u64,
-    /// From how many microseconds on a command is in the slow log; -1: none is.
+    /// Record commands that take at least this many microseconds in the slow log. -1: record none.
     #[arg(long, default_value_t = 10_000, value_name = "MICROSECONDS", allow_hyphen_values = true, value_parser = parse_or_never)]
     pub slowlog_log_slower_than: u64,
-    /// Which events of keys are published (Ag$lshzxeKEtmdn as in Redis, D for sibling, merged and resolved); can be
-    /// changed while the node runs.
+    /// The keyspace events to publish. Ag$lshzxeKEtmdn are as in Redis. D adds the events sibling, merged and resolved.
+    /// C also sends events to subscribers on other nodes.
     #[arg(long, default_value = "", value_name = "FLAGS")]
     pub notify_keyspace_events: Flags,
-    /// How many refusals ACL LOG keeps.
+    /// The maximum number of entries in ACL LOG.
     #[arg(long, default_value_t = 128, value_name = "ENTRIES", value_parser = clap::value_parser!(u64).range(ACL_LOG_ENTRIES))]
     pub acllog_max_len: u64,
-    /// How many keys are remembered that clients have read (CLIENT TRACKING); of more, some are told to be void.
+    /// The maximum number of keys tracked for CLIENT TRACKING. Beyond it, some keys are invalidated early.
     #[arg(long, default_value_t = 1_000_000, value_name = "KEYS", value_parser = clap::value_parser!(u64).range(TRACKED_KEYS))]
     pub tracking_table_max_keys: u64,
-    /// How many clients may be connected; more are told so and let go.
+    /// The maximum number of connected clients. Further clients get an error and are disconnected.
     #[arg(long, default_value_t = 10_000, value_name = "CLIENTS", value_parser = clap::value_parser!(u64).range(CLIENTS))]
     pub maxclients: u64,
-    /// How many bytes clients may have in buffers together: commands that are not complete, and replies that are not taken.
-    /// Of more, the client with the most is sent away (0: there is no limit).
+    /// The maximum total size, in bytes, of client buffers (incomplete commands and unread replies). Beyond it, the
+    /// client with the largest buffers is disconnected. 0: no limit.
     #[arg(long, default_value_t = 1024 * 1024 * 1024, value_name = "BYTES", value_parser = clap::value_parser!(u64).range(CLIENTS_BYTES))]
     pub maxmemory_clients: u64,
-    /// How many bytes may wait for the disk; beyond that writes are refused with BUSY until it has caught up.
+    /// The maximum number of bytes waiting to be written to disk. Beyond it, writes fail with BUSY until the disk
+    /// catches up.
     #[arg(long, default_value_t = 256 * 1024 * 1024, value_name = "BYTES", value_parser = clap::value_parser!(u64).range(BACKLOG_BYTES))]
     pub backlog_bytes: u64,
-    /// How fast this node copies partitions to others that are being filled, at most, in bytes per second.
+    /// The maximum rate at which this node sends partitions to bootstrapping nodes, in bytes per second.
     #[arg(long, default_value_t = 128 * 1024 * 1024, value_name = "BYTES", value_parser = clap::value_parser!(u64).range(STREAM_BYTES_PER_S))]
     pub stream_bytes_per_s: u64,
-    /// While the slowest hundredth of its commands takes longer than this, it copies more and more slowly.
+    /// Throttle partition transfers while p99 command latency exceeds this many milliseconds.
     #[arg(long, default_value_t = 25, value_name = "MS", value_parser = clap::value_parser!(u64).range(STREAM_LATENCY_MS))]
     pub stream_latency_ms: u64,
-    /// How long commands under way may take to be answered when the node is asked to end.
+    /// The time that in-flight commands get to finish at shutdown, in milliseconds.
     #[arg(long, default_value_t = 5_000, value_name = "MS", value_parser = clap::value_parser!(u64).range(0..=600_000))]
     pub drain_ms: u64,
-    /// How much is logged: error, warn, info, debug, trace, or a filter as of RUST_LOG [default: RUST_LOG, or info].
+    /// The log level: error, warn, info, debug, trace, or a RUST_LOG filter [default: RUST_LOG, or info].
     #[arg(long, value_name = "LEVEL", value_parser = logging::check_level)]
     pub log_level: Option<String>,
-    /// How an event is logged: as a line for people, or as one of JSON.
+    /// The log format: one line of text, or one line of JSON, per event.
     #[arg(long, value_enum, default_value_t = LogFormat::Text)]
     pub log_format: LogFormat,
-    /// Ask clients for this password (AUTH).
+    /// Require this password from clients (AUTH). It is the password of the user default.
     #[arg(long, value_name = "PASSWORD", env = "DOTTED_REQUIREPASS", hide_env_values = true, value_parser = NonEmptyStringValueParser::new())]
     pub requirepass: Option<String>,
-    /// A file of users, a line each: user NAME RULE .., as Redis has it (ACL LOAD, ACL SAVE).
+    /// Load users from this file, in the Redis format: one line "user NAME RULE .." each. ACL LOAD and ACL SAVE use it
+    /// too.
     #[arg(long, value_name = "FILE")]
     pub aclfile: Option<PathBuf>,
-    /// Take clients of other machines though no password is asked for, and nodes of other machines without
-    /// certificates.
+    /// Accept remote clients even if no password is set, and remote nodes without certificates.
     #[arg(long)]
     pub unprotected: bool,
-    /// Let DOT.FAULT cut and heal the links of this node: for demonstrations and tests only.
+    /// Allow DOT.FAULT to cut and heal this node's links. For demos and tests only.
     #[arg(long)]
     pub faults: bool,
-    /// Stop when standard input ends: for a parent process that may die.
+    /// Shut down when standard input closes, so that the node does not outlive its parent process.
     #[arg(long, hide = true)]
     pub stop_with_parent: bool,
-    /// What is in force and where it comes from, for `CONFIG GET`; nothing where an application is started by flags of
-    /// its own.
+    /// The effective settings and their sources, for `CONFIG GET`. Empty if an embedding application parses its own
+    /// flags.
     #[arg(skip)]
     pub in_force: Vec<InForce>,
 }
 
 impl ServeOptions {
-    /// What keeps the data, by all that was said of it.
+    /// Returns the storage engine, taking `--in-memory` into account.
     #[must_use]
     pub fn engine(&self) -> EngineKind {
         if self.in_memory { EngineKind::Memory } else { self.engine }
     }
 
-    /// Does it keep nothing on disk?
+    /// Returns whether the node keeps nothing on disk.
     #[must_use]
     pub fn is_in_memory(&self) -> bool {
         self.engine() == EngineKind::Memory
     }
 
-    /// Can it never say that something is on disk?
+    /// Returns whether the node can never confirm that a write is on disk.
     #[must_use]
     pub fn promises_no_disk(&self) -> bool {
         self.is_in_memory() || self.durability == Durability::None
     }
 
-    /// How much room there is where it keeps its records, if that is a disk and can be looked at.
+    /// Returns the free space of the data directory's disk, or `None` if the node is in memory or the query fails.
     pub(crate) fn free_bytes(&self) -> Option<u64> {
         let room = rustix::fs::statvfs(&self.data).ok().filter(|_| !self.is_in_memory())?;
         Some(room.f_bavail.saturating_mul(room.f_frsize))
     }
 }
 
-/// A number that `CONFIG SET` changes.
+/// A numeric setting that `CONFIG SET` can change.
 pub struct Setting {
-    /// Its name.
+    /// The setting's name in `CONFIG GET` and `CONFIG SET`.
     pub name: &'static str,
     least: u64,
     greatest: u64,
@@ -313,16 +317,16 @@ pub struct Setting {
 }
 
 impl Setting {
-    /// What it is now.
+    /// Returns the current value.
     #[must_use]
     pub fn get(&self) -> u64 {
         self.value.load(Ordering::Relaxed)
     }
 
-    /// What it could be set to.
+    /// Parses and validates a new value, without applying it.
     ///
     /// # Errors
-    /// A sentence with the range.
+    /// A message for the client if the text is not a number in the valid range.
     pub fn parse(&self, text: &str) -> Result<u64, String> {
         let value = match self.greatest {
             NEVER => parse_or_never(text).ok(),
@@ -336,7 +340,7 @@ impl Setting {
         }
     }
 
-    /// Changes it to what was parsed.
+    /// Stores a value returned by [`Setting::parse`].
     pub fn set(&self, to: u64) {
         self.value.store(to, Ordering::Relaxed);
     }
@@ -351,14 +355,14 @@ impl Display for Setting {
     }
 }
 
-/// A time that no command takes; written -1, as in Redis.
+/// A threshold that no command reaches. It is written -1, as in Redis.
 const NEVER: u64 = u64::MAX;
 
 fn parse_or_never(text: &str) -> Result<u64, std::num::ParseIntError> {
     if text == "-1" { Ok(NEVER) } else { text.parse() }
 }
 
-/// As Redis reads sizes: `512mb` (1024 * 1024 each), `1m` (a million), plain bytes.
+/// Parses a size as Redis does: `1mb` is 1024 * 1024 bytes, `1m` is a million, and a bare number is bytes.
 fn parse_bytes(text: &str) -> Option<u64> {
     let number = text.trim_end_matches(|letter: char| letter.is_ascii_alphabetic());
     let unit = match text[number.len()..].to_ascii_lowercase().as_str() {
@@ -374,53 +378,53 @@ fn parse_bytes(text: &str) -> Option<u64> {
     number.parse::<u64>().ok()?.checked_mul(unit)
 }
 
-/// What can be changed while the node runs.
+/// The settings that can change while the node runs.
 pub struct Config {
-    /// Nodes that must answer a read; 0 for the majority of the owners.
+    /// The number of nodes that must respond to a read; 0 for a majority of the owners.
     pub read_quorum: Setting,
-    /// Nodes that must hold a write; 0 for the majority of the owners.
+    /// The number of nodes that must acknowledge a write; 0 for a majority of the owners.
     pub write_quorum: Setting,
-    /// 1: only owners count, whoever stands in for them.
+    /// 1 if only owners, and not stand-ins, count towards a quorum.
     pub strict_quorum: Setting,
-    /// 1: what decides by what is there asks a majority of the owners first.
+    /// 1 if conditional commands first read from a majority of the owners.
     pub conditional_quorum: Setting,
-    /// 1: a plain write is passed on again if the node it was passed on to is gone.
+    /// The retry policy for a forwarded plain write: 0 never, 1 if its coordinator exited, 2 also if it is unreachable.
     pub retry_writes: Setting,
-    /// 1: a transaction whose keys are in several slots is a batch for each partition.
+    /// 1 if a transaction with keys in several slots runs as one batch per partition.
     pub cross_slot: Setting,
-    /// 1: it says that it is a cluster.
+    /// 1 if the node reports `cluster_enabled:1`.
     pub announce_cluster: Setting,
-    /// What this node keeps for owners that do not answer.
+    /// The maximum number of bytes held as a stand-in for unreachable owners.
     pub stand_in_bytes: Setting,
-    /// How much this node remembers of what owners have missed that are away.
+    /// The maximum size of the log of writes that unreachable owners have missed.
     pub log_max_bytes: Setting,
-    /// When a request fails for want of owners.
+    /// The time that a request may take to reach its quorum.
     pub timeout_ms: Setting,
     /// The longest value, member or field.
     pub max_value_bytes: Setting,
     /// The longest key, channel, consumer group or consumer.
     pub max_key_bytes: Setting,
-    /// How many bytes one command may read for its reply, and how many it may write.
+    /// The maximum number of bytes that one command may read for its reply, and that it may write.
     pub command_bytes: Setting,
-    /// For how long an expired key waits for an owner that does not answer.
+    /// The time that the removal of an expired key waits for an unreachable owner.
     pub expiry_grace_ms: Setting,
-    /// After how many milliseconds a script is stopped.
+    /// The time limit of a script.
     pub script_ms: Setting,
-    /// From how many microseconds on a command is in the slow log.
+    /// The slow log threshold.
     pub slow_micros: Setting,
-    /// How many refusals ACL LOG keeps.
+    /// The maximum number of entries in `ACL LOG`.
     pub acl_log_entries: Setting,
-    /// How many keys are remembered that clients have read.
+    /// The maximum number of keys tracked for `CLIENT TRACKING`.
     pub tracked_keys: Setting,
-    /// How many clients may be connected.
+    /// The maximum number of connected clients.
     pub max_clients: Setting,
-    /// How many bytes clients may have in buffers together; 0 for any number.
+    /// The maximum total size of client buffers; 0 for no limit.
     pub clients_bytes: Setting,
-    /// How many bytes may wait for the disk.
+    /// The maximum number of bytes waiting to be written to disk.
     pub backlog_bytes: Setting,
-    /// How fast partitions are copied, at most.
+    /// The maximum rate of partition transfers.
     pub stream_bytes_per_s: Setting,
-    /// Above which time of the slowest hundredth of commands they are copied more slowly.
+    /// The p99 command latency above which partition transfers are throttled.
     pub stream_latency_ms: Setting,
 }
 
@@ -459,7 +463,7 @@ impl Config {
         }
     }
 
-    /// Every setting that `CONFIG SET` changes.
+    /// Returns every numeric setting that `CONFIG SET` can change.
     pub fn all(&self) -> impl Iterator<Item = &Setting> {
         self.settings().into_iter().chain([&self.command_bytes, &self.expiry_grace_ms])
     }
@@ -492,16 +496,16 @@ impl Config {
     }
 }
 
-/// What to do about damaged records.
+/// The action that a node takes at startup if its data is damaged.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
 pub enum WhenDamaged {
-    /// Set them aside. What other members hold comes from them; of the rest, whatever can be read is kept, and the loss
-    /// is named.
+    /// Move the damaged data aside. Fetch what other members hold from them, keep whatever is readable of the rest, and
+    /// report the loss.
     #[default]
     Recover,
-    /// Set them aside and keep all that can be read of them, whatever others hold: for when the others are gone for
-    /// good.
+    /// Move the damaged data aside and keep all of it that is readable, whatever other members hold. Use this if the
+    /// others are permanently lost.
     Repair,
-    /// Leave them as they are, and do not start.
+    /// Leave the data unchanged and do not start.
     Refuse,
 }

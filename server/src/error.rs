@@ -1,128 +1,128 @@
-//! Why a node cannot start or go on.
+//! Errors that stop a node or a tool.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::{fmt, io};
 
-/// What went wrong, with what, and what to do.
+/// A fatal error. Its message names the cause and, where there is one, the remedy.
 #[derive(Debug)]
 pub enum Error {
     /// The data directory cannot be used.
     Directory(PathBuf, io::Error),
-    /// Another process uses it.
+    /// Another process is using the data directory.
     DirectoryInUse(PathBuf),
-    /// Its contents are damaged.
+    /// The stored data is damaged.
     DamagedData {
-        /// Where.
+        /// The data directory.
         path: PathBuf,
-        /// What was found.
+        /// The damage that was found.
         why: String,
     },
-    /// They were written by another release.
+    /// The data was written by another release.
     OtherVersion(PathBuf),
-    /// There is no space left for them.
+    /// The disk is full.
     Full {
-        /// Where.
+        /// The data directory.
         path: PathBuf,
-        /// What the system said.
+        /// The system's error message.
         why: String,
     },
-    /// They cannot be used.
+    /// The stored data cannot be used.
     Records {
-        /// Where.
+        /// The data directory.
         path: PathBuf,
-        /// What was said.
+        /// The underlying error message.
         why: String,
     },
-    /// They were made by another engine.
+    /// The data was created by another storage engine.
     OtherEngine {
         /// The directory.
         path: PathBuf,
-        /// Which one.
+        /// The engine that created it.
         engine: &'static str,
     },
-    /// An address cannot be listened on.
+    /// An address cannot be bound.
     Listen(SocketAddr, io::Error),
-    /// The client port leaves no room for the peer port.
+    /// The client port is too high to derive the peer port from it.
     PeerPort(u16),
-    /// Nobody to join there.
+    /// No node responds at the `--join` address.
     Join(SocketAddr, io::Error),
-    /// A name that is not known.
+    /// A host name cannot be resolved.
     Unresolved(String, io::Error),
     /// A node cannot join itself.
     JoinsItself(String),
-    /// Whoever is there has not joined anybody itself yet.
+    /// The node at the `--join` address has not yet joined a cluster itself.
     JoinsOthers(SocketAddr),
-    /// Other nodes cannot reach what is bound to every address.
+    /// The node listens on a wildcard address and advertises no other.
     NowhereToReach(SocketAddr),
     /// Another node refused this one.
     Refused(SocketAddr, String),
-    /// The node to join by is not where it tells others that it is.
+    /// The node to join is unreachable at the address that it advertises.
     OutOfReach {
-        /// Where it was dialled.
+        /// The address that was dialled.
         dialled: SocketAddr,
-        /// Where it says that it is.
+        /// The advertised address.
         place: SocketAddr,
-        /// Why nobody is met there.
+        /// The reason that connecting to it failed.
         why: String,
     },
     /// Another node has this one's id.
     IdInUse(SocketAddr, String),
-    /// A node that joins has keys of its own, and nobody has said that they are to come along.
+    /// A joining node has keys of its own, and `--bring-keys` was not given.
     OwnKeys(SocketAddr),
-    /// The keys of a node that joins could not be found in the cluster there.
+    /// A joining node has keys of its own, and its `--one-slot` setting differs from the cluster's.
     OtherSlots {
-        /// Who was asked.
+        /// The address of the node to join.
         address: SocketAddr,
-        /// Are the node's own keys in one slot, and those of the cluster not? Or the other way round?
+        /// True if this node uses one slot and the cluster does not; false in the opposite case.
         are_one: bool,
     },
     /// A certificate or key cannot be used.
     Tls(PathBuf, String),
-    /// The file of users cannot be used.
+    /// The ACL file cannot be used.
     Acl(PathBuf, String),
     /// A thread cannot be started.
     Thread(io::Error),
     /// A node of the demo did not start.
     Demo(String),
-    /// A server does not answer.
+    /// A server does not respond.
     Unreachable(String, io::Error),
-    /// It answers with something that is no help.
+    /// A server returned an error or an unusable reply.
     Answer {
-        /// Where it is.
+        /// The server's address.
         address: String,
-        /// What it was asked.
+        /// The command that was sent.
         command: String,
-        /// What it said.
+        /// The server's error, or a description of its reply.
         why: String,
     },
-    /// It has keys where it should have none.
+    /// The target of a restore already has keys.
     NotEmpty {
-        /// Where it is.
+        /// The server's address.
         address: String,
-        /// How many.
+        /// The number of keys on the server.
         keys: u64,
     },
-    /// Some keys were not taken, or not whole.
+    /// The target rejected some keys, entirely or in part.
     NotAllTaken {
-        /// How many.
+        /// The number of rejected keys.
         keys: usize,
-        /// One of them.
+        /// The first rejected key.
         key: String,
-        /// What was said of it.
+        /// The server's error for that key.
         why: String,
     },
-    /// A cluster that is not as it should be.
+    /// A tool found the cluster unhealthy, or could not complete its task.
     NotWell(String),
-    /// A setting of a file, or of the environment, that is none or cannot be: where, and why.
+    /// A setting is unknown or invalid. Holds its source and the reason.
     Setting(String, String),
     /// A file cannot be read or written.
     File(PathBuf, io::Error),
-    /// It is no whole backup.
+    /// A backup file is damaged or incomplete.
     NotABackup {
         /// The file.
         path: PathBuf,
-        /// What is wrong with it.
+        /// The problem with the file.
         why: String,
     },
 }
@@ -138,111 +138,117 @@ impl fmt::Display for Error {
             ),
             Error::DamagedData { path, why } => write!(
                 f,
-                "the data in {} is damaged and was left as it is ({why}): start with --when-damaged recover or repair, or \
-                 move the directory away and start the node empty with --join, so that the other nodes fill it again, or \
+                "the data in {} is damaged and was left unchanged ({why}): start with --when-damaged recover or \
+                 repair; or move the directory away and start with --join, to bootstrap from the other nodes; or \
                  restore a backup",
                 path.display()
             ),
             Error::OtherVersion(path) => write!(
                 f,
-                "the data in {} was written by another release, or its file `ledger` is gone: move the directory away and \
-                 start the node empty with --join, or restore a backup that the other release has made",
+                "the data in {} was written by another release, or its file `ledger` is missing: move the directory \
+                 away and start with --join, or restore a backup made by the other release",
                 path.display()
             ),
-            Error::Full { path, why } => write!(
-                f,
-                "there is no space left in {} ({why}): make space there and start the node again",
-                path.display()
-            ),
+            Error::Full { path, why } => {
+                write!(f, "there is no space left in {} ({why}): free some space and restart the node", path.display())
+            }
             Error::Records { path, why } => write!(f, "the data in {} cannot be used: {why}", path.display()),
             Error::OtherEngine { path, engine } => write!(
                 f,
-                "the data in {} was made by the engine {engine}: start with --engine {engine}, or give this node a directory of its own with --data",
+                "the data in {} was created by the engine {engine}: start with --engine {engine}, or choose another \
+                 directory with --data",
                 path.display()
             ),
             Error::Listen(address, _) => {
-                write!(
-                    f,
-                    "cannot listen on {address}: choose another with the flag that names it (--listen, --peer-listen, --http, ..)"
-                )
+                write!(f, "cannot listen on {address}: choose another address (--listen, --peer-listen, --http, ..)")
             }
             Error::PeerPort(port) => {
-                write!(f, "the peer port would be {port} + 10000, which is no port: choose one with --peer-listen")
+                write!(f, "the default peer port, {port} + 10000, is out of range: choose one with --peer-listen")
             }
             Error::Join(address, _) => write!(
                 f,
-                "no node answers at the peer address {address} given with --join (the client port + 10000, unless it was started with --peer-listen)"
+                "no node responds at the peer address {address} given with --join (a node's peer port is its client \
+                 port + 10000, unless set with --peer-listen)"
             ),
             Error::Unresolved(place, _) => {
-                write!(f, "{place} is no address, and no name that is known here (--join, --advertise)")
+                write!(f, "cannot resolve {place} (check --join and --advertise)")
             }
             Error::JoinsItself(place) => write!(
                 f,
-                "{place}, given with --join, is this node itself: give the peer address of another, or begin a cluster without --join"
+                "{place}, given with --join, is this node itself: give the peer address of another node, or omit \
+                 --join to start a new cluster"
             ),
             Error::JoinsOthers(address) => write!(
                 f,
-                "the node at {address}, given with --join, has not found a cluster to join itself: start one node without --join, which begins it"
+                "the node at {address}, given with --join, has not joined a cluster itself: start one node without \
+                 --join to create the cluster"
             ),
-            Error::NowhereToReach(address) => write!(
-                f,
-                "other nodes cannot reach this one at {address}, where it listens: say with --advertise HOST where they can"
-            ),
+            Error::NowhereToReach(address) => {
+                write!(f, "other nodes cannot reach this one at {address}, a wildcard address: set --advertise HOST")
+            }
             Error::Refused(address, why) | Error::IdInUse(address, why) => {
-                write!(f, "the node at {address} refuses this one: {why}")
+                write!(f, "the node at {address} rejected this node: {why}")
             }
             Error::OutOfReach { dialled, place, why } => write!(
                 f,
-                "the node at {dialled} tells others to reach it at {place}, where this one does not ({why}): open the way there, or start that node with --peer-advertise HOST:PORT"
+                "the node at {dialled} advertises {place}, which this node cannot reach ({why}): make that address \
+                 reachable, or start that node with --peer-advertise HOST:PORT"
             ),
             Error::OwnKeys(address) => write!(
                 f,
-                "this node has keys of its own, which would be merged with those of the cluster at {address}: give it an empty data directory, or start it with --bring-keys if they are to come along"
+                "this node has keys of its own, which would be merged with those of the cluster at {address}: use an \
+                 empty data directory, or start it with --bring-keys to merge them"
             ),
             Error::OtherSlots { address, are_one } => {
-                let (own, theirs) = if *are_one { ("all in one slot", "not") } else { ("not all in one slot", "so") };
+                let (own, theirs) = if *are_one { ("uses", "does not") } else { ("does not use", "does") };
                 write!(
                     f,
-                    "this node has keys of its own, {own} (--one-slot), and those of the cluster at {address} are {theirs}: \
-                     none of them would be found there. Join with an empty --data, start this node alone, and copy them \
-                     with dotted import"
+                    "this node has keys of its own and {own} --one-slot, but the cluster at {address} {theirs}, so \
+                     the keys would not be found there: join with an empty --data directory, start a standalone node \
+                     on this one, and copy the keys with dotted import"
                 )
             }
             Error::Tls(path, why) => write!(
                 f,
-                "{} cannot be used for TLS ({why}): it must be a PEM file with what the flag names, and the key must be that of the certificate",
+                "{} cannot be used for TLS ({why}): it must be a PEM file of the kind that the flag expects, and the \
+                 key must match the certificate",
                 path.display()
             ),
             Error::Acl(path, why) => write!(
                 f,
-                "the users of {} cannot be used: {why}: correct the lines named, or start without --aclfile",
+                "cannot load the ACL file {}: {why}: correct the file, or start without --aclfile",
                 path.display()
             ),
             Error::Thread(_) => write!(f, "cannot start a thread"),
             Error::Demo(what) | Error::NotWell(what) => f.write_str(what),
             Error::Unreachable(address, _) => {
-                write!(f, "no server answers at {address}: is it running, and is that its address for clients?")
+                write!(
+                    f,
+                    "no server responds at {address}: check that it is running and that this is its client address"
+                )
             }
             Error::Answer { address, command, why } => {
                 let hint = if why.starts_with("NOAUTH") {
-                    " Say it in the address, redis://:PASSWORD@HOST:PORT; or for --node with --password or DOTTED_REQUIREPASS."
+                    " Give the password in the address (redis://:PASSWORD@HOST:PORT) or, for --node, with --password \
+                     or DOTTED_REQUIREPASS."
                 } else {
                     ""
                 };
-                write!(f, "the server at {address} answers {command} with: {why}{hint}")
+                write!(f, "the server at {address} replied to {command} with: {why}{hint}")
             }
             Error::NotEmpty { address, keys } => write!(
                 f,
-                "the server at {address} has {keys} keys: restore into an empty one, or with --replace, by which keys of the backup replace those there"
+                "the server at {address} has {keys} keys: restore into an empty one, or use --replace to overwrite \
+                 the keys that are in the backup"
             ),
             Error::NotAllTaken { keys, key, why } => write!(
                 f,
-                "{keys} keys were refused, or a part of them; all others are there. The first is '{key}': {why}"
+                "{keys} keys were rejected, entirely or in part; all others were copied. The first is '{key}': {why}"
             ),
             Error::Setting(place, why) => write!(f, "{place}: {why}"),
             Error::File(path, _) => write!(f, "{} cannot be read or written", path.display()),
             Error::NotABackup { path, why } => {
-                write!(f, "{} is no whole backup ({why}): nothing was restored", path.display())
+                write!(f, "{} is not a valid backup ({why}): nothing was restored", path.display())
             }
         }
     }

@@ -1,7 +1,6 @@
-//! The same data over HTTP: keys with their causal context in a header, data types as JSON, health, metrics, a web
-//! page.
+//! The HTTP API: keys with their causal context in a header, data types as JSON, health checks, metrics and a web page.
 //!
-//! Every request becomes commands, which are carried out as a Redis client's are: what they mean is said in one place.
+//! Each request is translated to commands that execute like a Redis client's, so both protocols behave the same.
 
 mod commands;
 mod concurrency_limit;
@@ -44,23 +43,23 @@ use crate::node::drain::{Drain, Stage};
 use crate::node::ready::{wait_for_contact, wait_for_decisions};
 use crate::os::file_limit;
 
-/// How many connections there are at once; further ones wait to be accepted.
+/// The maximum number of open connections. Further ones wait to be accepted.
 const CONNECTIONS: usize = 1_024;
-/// How long a client may take nothing of an answer.
+/// The time that a client may stall while reading a response.
 const WRITE_TIME: Duration = Duration::from_secs(30);
-/// What a client of another machine is told where it may not be.
+/// The response to a remote client in protected mode.
 const DENIED: &str = "HTTP/1.1 403 Forbidden\r\ncontent-type: application/json\r\ncache-control: no-store\r\nconnection: close\r\n\r\n\
-    {\"error\":\"DENIED\",\"message\":\"this node asks for no password and so takes connections of its own machine only: \
+    {\"error\":\"DENIED\",\"message\":\"this node has no password, so it accepts local connections only: \
     start it with --requirepass, or with --unprotected\"}";
-/// How long the head of a request may take, and where half of all connections are taken: others wait for one.
+/// The timeout for request headers, and the shorter one used while more than half of the connections are in use.
 const HEAD_TIME: Duration = Duration::from_secs(10);
 const HEAD_TIME_IF_MANY: Duration = Duration::from_secs(1);
-/// The greatest body that is JSON: parsed it takes many times as much.
+/// The maximum size of a JSON body, which takes many times more memory once parsed.
 const JSON_BYTES: usize = 4 * 1024 * 1024;
-/// The description of everything that is served, in OpenAPI.
+/// The OpenAPI description of all routes.
 const DESCRIPTION: &str = include_str!("http/openapi.json");
 
-/// What every handler has.
+/// The state shared by all handlers.
 #[derive(Clone)]
 struct App {
     node: Arc<Node>,
@@ -68,7 +67,7 @@ struct App {
     turns: ConcurrencyLimit,
 }
 
-/// Everything that is served, but for the page's own files.
+/// Returns all routes except the web page's files.
 fn routes() -> Vec<(&'static str, MethodRouter<App>)> {
     vec![
         ("/kv", get(keys::list)),
@@ -96,15 +95,17 @@ fn router(app: App) -> Router {
         .with_state(app)
 }
 
-/// Where connections come in.
+/// A listening socket.
 pub(crate) struct Listener<L> {
     pub(crate) listener: L,
-    /// Are they encrypted?
+    /// Whether its connections use TLS.
     pub(crate) by_tls: bool,
 }
 
-/// Serves from a thread of its own, if there is a door: what is large here does not hold up a worker. It says how the node
-/// is from the beginning, and the rest once that one takes clients, which it is told by the sender that this gives back.
+/// Serves the listeners, if there are any, on a dedicated thread, so that large requests do not block a worker.
+///
+/// Health checks are served at once. Other requests wait until the caller signals, through the returned sender, that
+/// the node accepts clients.
 pub(crate) fn start(
     node: &Arc<Node>,
     doors: Vec<Listener<std::net::TcpListener>>,
@@ -124,7 +125,7 @@ pub(crate) fn start(
             let (commands, turns) = (Commands::start(&node), ConcurrencyLimit::default());
             let router = router(App { node: Arc::clone(&node), commands, turns: turns.clone() });
             let begins = async {
-                // If it never comes to that, the process ends.
+                // If the signal never comes, the process is exiting.
                 let _ = opened.await;
                 wait_for_contact(&node).await;
                 wait_for_decisions(&node).await;
@@ -141,8 +142,7 @@ pub(crate) fn start(
                 () = node.drain.reached(Stage::Closing) => turns.end(),
             }
             drop(door);
-            // The listeners are closed; connections end when their answers have been sent, and this thread with the
-            // process.
+            // The listeners are closed. Connections close after their responses, and this thread ends with the process.
             std::future::pending::<()>().await;
         });
     };
@@ -160,7 +160,7 @@ async fn serve(
         let permit = Arc::clone(&room).acquire_owned().await;
         match listener.accept().await {
             Ok((stream, from)) if node.is_closed_to(from.ip()) => {
-                // Whether it gets there or not, the connection ends.
+                // The connection closes whether or not the write succeeds.
                 let _ = stream.into_std().and_then(|mut stream| stream.write(DENIED.as_bytes()));
             }
             Ok((stream, from)) => {
@@ -173,8 +173,8 @@ async fn serve(
                         None => serve_connection(stream, (from, head_time), router, &node).await,
                         Some(tls) => match timeout(HANDSHAKE_TIME, tls.accept(stream)).await {
                             Ok(Ok(stream)) => serve_connection(stream, (from, head_time), router, &node).await,
-                            Ok(Err(why)) => tracing::info!("{from} does not come by TLS as it should: {why}"),
-                            Err(_) => tracing::info!("{from} took too long for TLS"),
+                            Ok(Err(why)) => tracing::info!("the TLS handshake with {from} failed: {why}"),
+                            Err(_) => tracing::info!("the TLS handshake with {from} timed out"),
                         },
                     }
                     drop(permit);
@@ -219,7 +219,7 @@ async fn serve_connection(
 mod tests {
     use super::{DESCRIPTION, routes};
 
-    /// A route that nobody describes is one nobody finds.
+    /// Clients discover routes through the OpenAPI description.
     #[test]
     fn every_route_is_described_and_nothing_else_is() {
         let described: serde_json::Value = serde_json::from_str(DESCRIPTION).unwrap();

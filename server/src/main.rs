@@ -1,4 +1,4 @@
-//! The `dotted` program.
+//! The `dotted` binary: parses the command line, then runs a node or a tool.
 
 use std::error::Error as _;
 use std::ffi::OsString;
@@ -21,11 +21,11 @@ use server::tools::{
     ReplaceOptions, RestoreOptions, ScrubOptions, StatusOptions,
 };
 
-// Commands are many small allocations that live a few milliseconds: this allocator is made for that. It takes the place of
-// the system's `malloc`; as a global allocator it would be asked for an alignment each time, which costs half as much again.
+// Commands make many small, short-lived allocations, which suits this allocator. It overrides the system's `malloc`. As
+// a global allocator it would get an alignment with every call, which costs 50% more.
 use mimalloc as _;
 
-/// A Redis-speaking Dynamo that keeps concurrent writes instead of losing them.
+/// A Dynamo-style store that speaks the Redis protocol and keeps concurrent writes.
 #[derive(Parser)]
 #[command(name = "dotted", version, arg_required_else_help = true)]
 struct Arguments {
@@ -34,14 +34,14 @@ struct Arguments {
 }
 
 const SERVE: &str =
-    "Each flag can be a line of a file as well (--config FILE), by its name: listen = \"0.0.0.0:6379\"; and a
-variable of the environment: DOTTED_LISTEN. A flag counts before a variable, that before the file, and
-that before the default. --print-config shows what is in force and where it comes from.
+    "Each flag can also be set in a file (--config FILE; listen = \"0.0.0.0:6379\") or in the environment
+(DOTTED_LISTEN). Flags override the environment, which overrides the file. --print-config shows each
+effective setting and its source. CONFIG SET changes quorums, limits and timeouts while the node runs.
 
 Examples:
   dotted serve                                        one node on 127.0.0.1:6379, data in ./dotted-data
   dotted serve --listen 10.0.0.2:6379 --requirepass SECRET --unprotected --join 10.0.0.1:16379
-                                                      a member, in a network of trusted machines (else: certificates)
+                                                      join a cluster on a trusted network (otherwise use TLS)
   dotted serve --config /etc/dotted.toml --print-config";
 const LAYOUT: &str = "Examples:
   dotted layout show
@@ -49,25 +49,26 @@ const LAYOUT: &str = "Examples:
   dotted layout plan
   dotted layout commit 53d449d2faedd88d --wait";
 const JOIN: &str = "Examples:
-  dotted serve --listen 10.0.0.4:6379 --name d --join 10.0.0.1:16379      on its machine, first
-  dotted join d --zone attic --capacity 2                                 shows the plan
-  dotted join d --zone attic --capacity 2 --yes                           .. commits it, and waits until d is filled";
+  dotted serve --listen 10.0.0.4:6379 --name d --join 10.0.0.1:16379      first, on the new machine
+  dotted join d --zone attic --capacity 2                                 show the plan
+  dotted join d --zone attic --capacity 2 --yes                           commit it and wait for d to bootstrap";
 const LEAVE: &str = "Examples:
-  dotted leave d                                      shows the plan
-  dotted leave d --yes                                commits it, and waits until d holds nothing any more";
+  dotted leave d                                      show the plan
+  dotted leave d --yes                                commit it and wait until d holds no partitions";
 const REPLACE: &str = "Examples:
-  dotted serve --listen 10.0.0.5:6379 --name e --join 10.0.0.1:16379      on its machine, first
-  dotted replace d e --yes                            e takes zone and capacity of d; d leaves, or is removed if it is gone";
+  dotted serve --listen 10.0.0.5:6379 --name e --join 10.0.0.1:16379      first, on the new machine
+  dotted replace d e --yes                            e gets the zone and capacity of d; d leaves, or is
+                                                      removed if it is unreachable";
 const DOCTOR: &str =
-    "OK, WARN or FAIL, and what to do, a line each; a failure if there is a FAIL. Disk and limits are looked at where
-the node runs on this machine: run it on each.
+    "Prints one line per check: OK, WARN or FAIL, with a suggested fix. Exits with an error if any check fails.
+Disks and limits are checked only for nodes on this machine, so run it on each machine.
 
 Examples:
   dotted doctor
   dotted doctor --node 10.0.0.1:6379 --password SECRET";
 const BENCH: &str =
-    "Keys are called dotted-bench:.. and removed at the end. A command counts from when it is sent until its answer
-is read, those sent with it included. All clients share one thread.
+    "Keys have the prefix dotted-bench: and are removed at the end. Latency is the time from sending a command's
+pipeline to reading its reply. All clients share one thread.
 
 Examples:
   dotted bench                                        set, get and incr, five seconds each, 50 clients
@@ -76,38 +77,38 @@ Examples:
 
 #[derive(Subcommand)]
 enum Task {
-    /// Run one node: a complete, durable server by itself, or a member of a cluster with --join.
+    /// Run one node, standalone or as a member of a cluster (--join).
     #[command(after_help = SERVE)]
     Serve(Box<ServeOptions>),
-    /// Run three nodes on this machine and cut, heal and watch them with redis-cli.
+    /// Run a local three-node cluster for trying netsplits and merges with redis-cli.
     Demo(DemoOptions),
-    /// Show how a cluster stands: members, what they own and lack. Fails if not all is well.
+    /// Show the members, their partitions and replication lag. Fails if the cluster is unhealthy.
     Status(StatusOptions),
-    /// Decide who holds what: show, stage, plan, commit, revert.
+    /// Manage partition placement: show, stage, plan, commit, revert.
     #[command(after_help = LAYOUT)]
     Layout(LayoutOptions),
-    /// Decide what a node that has joined (with `serve --join`) bears.
+    /// Assign a zone and capacity to a node that has joined with `serve --join`.
     #[command(after_help = JOIN)]
     Join(JoinOptions),
-    /// Have a member hand over what it holds, so that it can be stopped for good.
+    /// Move all partitions off a member, so that it can be shut down permanently.
     #[command(after_help = LEAVE)]
     Leave(LeaveOptions),
-    /// Put a member in the place of another, which leaves, or is gone already.
+    /// Replace a live or dead member with another member.
     #[command(after_help = REPLACE)]
     Replace(ReplaceOptions),
-    /// Have every member read all it holds, in the background, and set right what is damaged.
+    /// Start a background scrub on every member to find and repair damaged data.
     Scrub(ScrubOptions),
-    /// Look for what is wrong, or will be, with a cluster and this machine, and say what to do. Fails if a check does.
+    /// Check the cluster and this machine for problems, and suggest fixes. Fails if a check fails.
     #[command(after_help = DOCTOR)]
     Doctor(DoctorOptions),
-    /// Send a node as much as it takes, and show how much that is and how long answers take.
+    /// Measure a node's throughput and latency.
     #[command(after_help = BENCH)]
     Bench(BenchOptions),
-    /// Copy the keys of a Redis, running or as its files, or of another cluster, into this one.
+    /// Import keys from a running Redis, its RDB or AOF files, or another Dotted cluster.
     Import(Box<ImportOptions>),
-    /// Write the keys of a running node's cluster into a file.
+    /// Write the keys of a running cluster to a backup file.
     Backup(BackupOptions),
-    /// Bring the keys of a backup into a cluster.
+    /// Load a backup file into a cluster.
     Restore(RestoreOptions),
 }
 
@@ -116,7 +117,7 @@ fn main() -> ExitCode {
     std::panic::set_hook(Box::new(move |why| {
         if !server::storage::engine::bears_panic() {
             say(why);
-            // No thread can do without another.
+            // The threads depend on each other, so one panic aborts the process.
             std::process::abort();
         }
     }));
@@ -134,14 +135,14 @@ fn main() -> ExitCode {
     }
 }
 
-/// The task, with what flags, environment and file say of it.
+/// Parses the subcommand and its options from flags, the environment and the configuration file.
 fn parse() -> Result<Task, Error> {
     let command = Arguments::command().mut_subcommand("serve", sources::with_environment);
     let serve = |command: &Command| command.find_subcommand("serve").cloned().unwrap_or_default();
     if std::env::args().nth(1).is_some_and(|task| task == "serve") {
         sources::check_environment(&serve(&command))?;
     }
-    // What belongs to what the file says may seem to be missing.
+    // The first pass ignores errors, as the file may supply a flag that another flag requires.
     let lenient = command.clone().ignore_errors(true).try_get_matches();
     let said = lenient.as_ref().ok().and_then(|matches| matches.subcommand_matches("serve"));
     let Some(said) = said else {
@@ -172,7 +173,7 @@ fn run(task: Task) -> Result<(), Error> {
     logging::start(level, format);
     match task {
         Task::Serve(options) if options.print_config => {
-            // Nobody may be reading.
+            // Standard output may be closed.
             let _ = std::io::stdout().write_all(sources::show(&options.in_force).as_bytes());
             Ok(())
         }
@@ -201,7 +202,7 @@ fn serve(options: ServeOptions) -> Result<(), Error> {
     let node = &running.node;
     let (plain, secret) = (node.http_address.map(|at| ("http", at)), node.https_address.map(|at| ("https", at)));
     for (scheme, address) in plain.into_iter().chain(secret) {
-        tracing::info!("the node's page is at {scheme}://{address}/");
+        tracing::info!("the web page is at {scheme}://{address}/");
     }
     let name = node.view().name(node.id);
     tracing::info!(
@@ -217,12 +218,12 @@ fn serve(options: ServeOptions) -> Result<(), Error> {
         let node = Arc::clone(node);
         std::thread::spawn(move || {
             let mut nothing = [0; 64];
-            // Anything but bytes means that the parent is gone.
+            // End of input or an error means that the parent has exited.
             while std::io::stdin().read(&mut nothing).is_ok_and(|read| read > 0) {}
             node.stop.notify_one();
         });
     }
     node.wait_for_end(signals);
-    tracing::info!("everything that was answered is on disk: the node ends");
+    tracing::info!("shutdown complete: all acknowledged writes are on disk");
     Ok(())
 }

@@ -1,5 +1,5 @@
-//! Programs beside the server that speak to running ones as any client does: how a cluster stands, who holds what, what
-//! is wrong, how fast it is, and copies of its keys.
+//! Command-line tools for status, placement, diagnosis, benchmarks, backup and import. They connect to running nodes as
+//! ordinary clients.
 
 mod backup;
 mod bench;

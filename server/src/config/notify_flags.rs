@@ -36,20 +36,19 @@ pub(crate) const NEW: Flag = ('n', 1 << 12);
 
 pub(crate) const MISS: Flag = ('m', 1 << 13);
 
-/// Of our own: what concurrency does. No part of `A`, so that who asks Redis' question gets Redis' answer.
+/// Dotted's own class: siblings and merges. It is not part of `A`, so that `A` yields the same events as in Redis.
 pub(crate) const CONCURRENCY: Flag = ('D', 1 << 14);
 
-/// Of our own as well, and no class: subscribers of other nodes are told, too. (What concurrency does each node tells
-/// itself.)
+/// Dotted's own modifier: also sends events to subscribers on other nodes. Each node publishes its own `D` events.
 pub(crate) const EVERYWHERE: Flag = ('C', 1 << 15);
 
 /// The classes that `A` stands for, in the order in which Redis lists them.
 const ALL: [Flag; 10] = [GENERIC, STRING, LIST, SET, HASH, SORTED, EXPIRED, EVICTED, STREAM, MODULE];
 
-/// The others, in that order as well.
+/// The remaining flags, also in Redis's order.
 const OTHERS: [Flag; 6] = [NEW, KEYSPACE, KEYEVENT, MISS, CONCURRENCY, EVERYWHERE];
 
-/// What an operator asks for, as in `KEA`.
+/// A set of `notify-keyspace-events` flags, such as `KEA`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Flags(pub(crate) u16);
 

@@ -1,8 +1,8 @@
-//! Where settings come from: the command line, else the environment, else a file, else the default.
+//! Resolves each setting from the command line, the environment, the configuration file or its default, in that order.
 //!
-//! Flags are said once, as the fields of [`ServeOptions`](crate::config::ServeOptions). A flag `--some-thing` is the
-//! variable `DOTTED_SOME_THING` and the line `some-thing = ..` of the file as well; what only the file says is put in
-//! front of the other flags, so that clap knows what belongs together.
+//! Flags are declared once, as the fields of [`ServeOptions`](crate::config::ServeOptions). A flag `--some-thing` is
+//! also the variable `DOTTED_SOME_THING` and the file entry `some-thing = ..`. Settings found only in the file are
+//! inserted before the other flags, so that clap can check requirements and conflicts across all sources.
 
 use std::fmt::Write as _;
 use std::path::Path;
@@ -14,24 +14,24 @@ use toml::de::{DeInteger, DeTable, DeValue};
 
 use crate::error::Error;
 
-/// What every variable's name begins with.
+/// The prefix of every environment variable.
 pub(crate) const ENVIRONMENT: &str = "DOTTED_";
-/// Flags that are no settings: which file it is cannot be said in the file.
+/// Flags that cannot be set in the configuration file.
 const NO_SETTINGS: [&str; 5] = ["config", "print-config", "stop-with-parent", "help", "version"];
-/// How many names are suggested for one that is none, and how much alike they have to be.
+/// The number of suggestions for an unknown name, and their minimum similarity to it.
 const SUGGESTIONS: usize = 3;
 const LIKENESS: f64 = 0.75;
 
-/// Where a setting comes from.
+/// The source of a setting's value.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Origin {
-    /// Nobody said anything.
+    /// The built-in default.
     Default,
-    /// This file and line.
+    /// The configuration file with this path, at this line.
     File(String, usize),
-    /// This variable.
+    /// The environment variable with this name.
     Environment(String),
-    /// This flag.
+    /// The command-line flag with this name.
     Flag(String),
 }
 
@@ -45,20 +45,20 @@ impl std::fmt::Display for Origin {
     }
 }
 
-/// A setting as it is in force.
+/// The effective value of a setting, and its source.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct InForce {
-    /// Its name, as in the file.
+    /// The setting's name, as written in the file.
     pub name: String,
-    /// What it is; nothing if it was not set and has no default that is known before the node starts.
+    /// The value, or `None` if it is unset and has no default that is known before the node starts.
     pub value: Option<String>,
-    /// Who says so.
+    /// The source of the value.
     pub origin: Origin,
-    /// It is not to be shown.
+    /// True if the value must not be displayed.
     pub is_secret: bool,
 }
 
-/// A setting that a file has.
+/// One entry of a configuration file.
 #[derive(Clone, Debug)]
 struct Line {
     name: String,
@@ -66,7 +66,7 @@ struct Line {
     line: usize,
 }
 
-/// The settings of a file.
+/// A parsed configuration file.
 #[derive(Clone, Debug, Default)]
 pub struct File {
     path: String,
@@ -82,8 +82,8 @@ fn variable(name: &str) -> String {
     format!("{ENVIRONMENT}{}", name.replace('-', "_").to_ascii_uppercase())
 }
 
-/// The command with its flags in the environment too. A flag that is said by its presence takes yes or no as well: what
-/// the file says can be taken back.
+/// Adds an environment variable to each flag of the command. Switches also accept `=yes` and `=no`, so that they can
+/// override the file.
 #[must_use]
 pub fn with_environment(command: Command) -> Command {
     command.mut_args(|flag| {
@@ -111,7 +111,7 @@ pub fn with_environment(command: Command) -> Command {
     })
 }
 
-/// Refuses a value of the environment that its flag does not take, with the name of the variable.
+/// Validates the settings in the environment, so that an error can name the variable.
 ///
 /// # Errors
 /// [`Error::Setting`].
@@ -120,16 +120,17 @@ pub fn check_environment(command: &Command) -> Result<(), Error> {
         let variable = variable(name);
         if let Some(value) = std::env::var_os(&variable) {
             let value = value.into_string();
-            let checked = value.map_err(|_| "it is no UTF-8".to_owned()).and_then(|value| check(flag, name, &value));
+            let checked =
+                value.map_err(|_| "it is not valid UTF-8".to_owned()).and_then(|value| check(flag, name, &value));
             checked.map_err(|why| Error::Setting(format!("the variable {variable}"), why))?;
         }
     }
     Ok(())
 }
 
-/// Would the flag take that?
+/// Checks that the flag accepts the value.
 fn check(flag: &Arg, name: &str, value: &str) -> Result<(), String> {
-    // Alone, so that nothing else can be wrong.
+    // Parse the flag alone, so that no other flag can cause the error.
     let of = flag.get_value_names().and_then(|names| names.first()).map(ToString::to_string).unwrap_or_default();
     let taken = Arg::new("value").long(name.to_owned()).value_name(of).value_parser(flag.get_value_parser().clone());
     let alone = Command::new("dotted").disable_help_flag(true).arg(taken);
@@ -142,10 +143,11 @@ fn check(flag: &Arg, name: &str, value: &str) -> Result<(), String> {
 }
 
 impl File {
-    /// Reads a file of settings for a command.
+    /// Reads a configuration file and validates it against the command's flags.
     ///
     /// # Errors
-    /// [`Error::File`] if it cannot be read, [`Error::Setting`] with the line for what is no setting, or no value of one.
+    /// [`Error::File`] if it cannot be read; [`Error::Setting`], with the line, for an unknown name or an invalid
+    /// value.
     pub fn read(path: &Path, command: &Command) -> Result<Self, Error> {
         let text = crate::os::files::read_text(path).and_then(|text| std::io::read_to_string(&text[..]));
         let text = text.map_err(|why| Error::File(path.to_owned(), why))?;
@@ -153,7 +155,7 @@ impl File {
         let line_of = |at: usize| text.get(..at).unwrap_or_default().matches('\n').count() + 1;
         let wrong = |at: usize, why: String| Error::Setting(format!("{path}, line {}", line_of(at)), why);
         let table = DeTable::parse(&text).map_err(|error| {
-            wrong(error.span().map_or(0, |span| span.start), format!("this is no TOML: {}", error.message()))
+            wrong(error.span().map_or(0, |span| span.start), format!("invalid TOML: {}", error.message()))
         })?;
         let mut lines = Vec::new();
         for (name, value) in table.get_ref() {
@@ -165,7 +167,7 @@ impl File {
                 DeValue::String(text) => text.clone().into_owned(),
                 DeValue::Integer(number) => whole(number).map_err(|why| wrong(at, format!("{name}: {why}")))?,
                 DeValue::Boolean(yes) => yes.to_string(),
-                _ => return Err(wrong(at, format!("{name} takes a text, a whole number, or true or false"))),
+                _ => return Err(wrong(at, format!("{name} takes a string, an integer or a boolean"))),
             };
             check(flag, name, &value).map_err(|why| wrong(at, why))?;
             lines.push(Line { name: name.to_owned(), value, line: line_of(at) });
@@ -173,7 +175,7 @@ impl File {
         Ok(Self { path, lines })
     }
 
-    /// What the file says as flags, but for what the command line or the environment says, or is so anyway.
+    /// Returns the file's settings as flags, omitting defaults and those set on the command line or in the environment.
     #[must_use]
     pub fn as_flags(&self, command: &Command, said: &ArgMatches) -> Vec<String> {
         let counts = |line: &&Line| {
@@ -191,35 +193,35 @@ fn is_explicit(source: Option<ValueSource>) -> bool {
     matches!(source, Some(ValueSource::CommandLine | ValueSource::EnvVariable))
 }
 
-/// A number as flags take it, in whatever radix it was written.
+/// Formats a TOML integer of any radix as a decimal.
 fn whole(number: &DeInteger<'_>) -> Result<String, String> {
     let value = i64::from_str_radix(number.as_str(), number.radix());
-    value.map(|value| value.to_string()).map_err(|_| format!("{number} is too large a number"))
+    value.map(|value| value.to_string()).map_err(|_| format!("{number} is too large"))
 }
 
 fn unknown(name: &str, command: &Command) -> String {
     if let Some(no_setting) = NO_SETTINGS.iter().find(|known| **known == name) {
-        return format!("{no_setting} is a flag, and no setting of a file");
+        return format!("{no_setting} is a command-line flag and cannot be set in the file");
     }
     let likeness = |known: &str| strsim::jaro_winkler(known, name);
     let mut known: Vec<&str> = settings(command).map(|(known, _)| known).collect();
     known.sort_by(|a, b| likeness(b).total_cmp(&likeness(a)));
     let nearest: Vec<&str> = known.into_iter().take(SUGGESTIONS).filter(|known| likeness(known) > LIKENESS).collect();
     let hint = match nearest.as_slice() {
-        [] => "`dotted serve --print-config` shows those there are".to_owned(),
+        [] => "`dotted serve --print-config` lists all settings".to_owned(),
         nearest => format!("perhaps {}", nearest.join(", or ")),
     };
     format!("there is no setting {name}: {hint}")
 }
 
-/// What is in force, in the order of the flags; `said` is what the command line and the environment say without the
-/// file.
+/// Returns the effective settings in the order of the flags. `said` holds the matches of the command line and the
+/// environment, without the file.
 #[must_use]
 pub fn in_force(command: &Command, matches: &ArgMatches, said: &ArgMatches, file: &File) -> Vec<InForce> {
     let shown = settings(command).map(|(name, flag)| {
         let id = flag.get_id().as_str();
         let value = matches.get_raw(id).and_then(|mut values| values.next());
-        // Whoever said 1 or no has said true or false.
+        // Normalize spellings such as 1 and no to true and false.
         let is_so = matches.try_get_one::<bool>(id).ok().flatten().map(bool::to_string);
         let origin = match (said.value_source(id), file.lines.iter().find(|line| line.name == name)) {
             (Some(ValueSource::CommandLine), _) => Origin::Flag(format!("--{name}")),
@@ -237,7 +239,7 @@ pub fn in_force(command: &Command, matches: &ArgMatches, said: &ArgMatches, file
     shown.collect()
 }
 
-/// What is in force as a file that says the same, each setting with where it comes from.
+/// Formats the settings as a configuration file, with the source of each in a comment.
 #[must_use]
 pub fn show(settings: &[InForce]) -> String {
     let mut rows = Vec::new();
@@ -260,7 +262,7 @@ pub fn show(settings: &[InForce]) -> String {
     text
 }
 
-/// Numbers and yes or no as they are, everything else as a text.
+/// Formats a value as TOML: integers and booleans bare, anything else as a string.
 fn in_toml(value: &str) -> String {
     let is_number = value.parse::<i64>().is_ok_and(|number| number.to_string() == value);
     if is_number || value == "true" || value == "false" {

@@ -1,4 +1,4 @@
-//! Commands of requests: carried out one after another, as those of a connection of their own.
+//! Executes the commands of an HTTP request in order, on a session of their own.
 
 use std::sync::Arc;
 use std::time::Instant;
@@ -17,19 +17,19 @@ use crate::request::session::Session;
 use crate::request::step::Step;
 use crate::resp::{Protocol, Reply};
 
-/// How many requests may wait for their turn.
+/// The capacity of the request queue.
 const WAITING_CALLS: usize = 1_024;
 
 /// A command: its name and its arguments.
 pub(super) type Words = Vec<ByteString>;
 
-/// A command of these words.
+/// Builds a command from its name and arguments.
 pub(super) fn words<T: AsRef<[u8]>>(words: impl IntoIterator<Item = T>) -> Words {
     words.into_iter().map(|word| ByteString::from(word.as_ref())).collect()
 }
 
 tokio::task_local! {
-    /// Whose request this task serves.
+    /// The user of the request that this task serves.
     pub(super) static USER: Arc<User>;
 }
 
@@ -39,12 +39,12 @@ struct Call {
     replies: oneshot::Sender<Vec<Reply>>,
 }
 
-/// Where requests hand in their commands, from whatever task they are served by.
+/// A handle through which any task can submit commands.
 #[derive(Clone)]
 pub(super) struct Commands(Sender<Call>);
 
 impl Commands {
-    /// Takes commands on this thread from now on.
+    /// Starts executing submitted commands on this thread.
     pub(super) fn start(node: &Arc<Node>) -> Self {
         let (calls, mut taken) = channel::<Call>(WAITING_CALLS);
         let node = Arc::clone(node);
@@ -53,7 +53,7 @@ impl Commands {
                 let node = Arc::clone(&node);
                 tokio::task::spawn_local(async move {
                     let said = execute(user, commands, &node, &mut replies).await;
-                    // Whoever asked may be gone.
+                    // The client may have disconnected.
                     let _ = replies.send(said);
                 });
             }
@@ -61,7 +61,7 @@ impl Commands {
         Self(calls)
     }
 
-    /// Carries these out in their order, on one session of the request's user, until one of them is refused.
+    /// Executes the commands in order on one session of the request's user, stopping at the first error.
     pub(super) async fn run_all(&self, commands: Vec<Words>) -> Vec<Reply> {
         let Ok(user) = USER.try_with(Arc::clone) else {
             return vec![Reply::error("NOAUTH Authentication required.")];
@@ -72,7 +72,7 @@ impl Commands {
         said.await.unwrap_or_default()
     }
 
-    /// The request's user, if he may do that. For what is no command, but tells as much as one.
+    /// Returns the request's user if it may run this command. Guards routes that reveal as much as the command does.
     pub(super) fn check(&self, command: &Words) -> Result<Arc<User>, Problem> {
         let user = USER.try_with(Arc::clone).map_err(|_| refused("NOAUTH Authentication required."))?;
         match authorize::check_words(&user, command) {
@@ -81,9 +81,9 @@ impl Commands {
         }
     }
 
-    /// Carries one out.
+    /// Executes one command.
     pub(super) async fn run(&self, command: Words) -> Reply {
-        self.run_all(vec![command]).await.pop().unwrap_or_else(|| Reply::error("ERR no answer"))
+        self.run_all(vec![command]).await.pop().unwrap_or_else(|| Reply::error("ERR no reply"))
     }
 }
 
@@ -94,7 +94,7 @@ async fn execute(
     asker: &mut oneshot::Sender<Vec<Reply>>,
 ) -> Vec<Reply> {
     let (mut session, _messages) = Session::new(node, "http".to_owned(), String::new());
-    // Whoever asks over HTTP has been let in by HTTP's own means.
+    // The HTTP guard has already authenticated the user.
     session.is_authenticated = true;
     session.become_user(user);
     session.protocol = Protocol::Resp3;
@@ -102,7 +102,7 @@ async fn execute(
     for words in commands {
         let began = Instant::now();
         let step = dispatch::run(&Arguments::kept(&words), &mut session, node);
-        // How long one waits says nothing of how long it takes.
+        // Time spent blocked does not count as latency.
         let waits = matches!(step, Step::Wait(_));
         replies.push(follow(step, node, asker).await);
         if !waits {
@@ -118,12 +118,12 @@ async fn execute(
     if session.has_chosen()
         && let Some(last) = replies.last_mut().filter(|last| !matches!(last, Reply::Error(_)))
     {
-        *last = Reply::error("ERR this is for what follows on a connection: a request over HTTP is by itself");
+        *last = Reply::error("ERR this command sets connection state, which does not persist between HTTP requests");
     }
     replies
 }
 
-/// What has begun is carried out to its end, whoever is gone; nobody waits on for who is.
+/// Runs a command to completion even if the client disconnects. Only a blocked command is abandoned.
 async fn follow(mut step: Step, node: &Arc<Node>, asker: &mut oneshot::Sender<Vec<Reply>>) -> Reply {
     let mut budget = Budget::of(node);
     loop {

@@ -1,6 +1,7 @@
-//! So many requests are handled at once, from their heads until their answers are taken. Further ones wait, and all do
-//! until the node takes clients; but not whoever asks how it is. Whoever follows merges does so for long, and takes the
-//! place of nobody else; and large bodies come a few at a time.
+//! Limits the number of concurrent HTTP requests, counting each until its response has been sent.
+//!
+//! Requests over the limit wait, as do all requests until the node accepts clients. Health checks are exempt.
+//! Long-lived `/merges` streams have a separate limit, and large bodies share a memory budget.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -22,17 +23,17 @@ use crate::config::MAX_VALUE_BYTES;
 use crate::http::App;
 use crate::http::problem::{Problem, problem};
 
-/// How many. Each may hold a greatest value on its way out.
+/// The maximum number of concurrent requests. Each may hold a value of the maximum size.
 const REQUESTS: usize = 256;
-/// How many follow merges at once; more are refused.
+/// The maximum number of `/merges` streams. Further ones are rejected.
 const FOLLOWERS: usize = 256;
-/// How many pieces of this size all bodies have together, beside the first of each.
+/// The memory budget of request bodies, in pieces. The first piece of each body is free.
 const PIECE_BYTES: usize = 256 * 1024;
 const PIECES: usize = 1_024;
-/// A body of which nothing comes for so long is given up, and so is one that there is no room for by then.
+/// The time that a body may stall, or wait for memory, before the request fails.
 const SILENT_TIME: Duration = Duration::from_secs(10);
 
-/// There are none to begin with.
+/// The permits for requests, streams and body memory. No request permits exist until `begin`.
 #[derive(Clone)]
 pub(super) struct ConcurrencyLimit {
     free: Arc<Semaphore>,
@@ -53,7 +54,7 @@ impl Default for ConcurrencyLimit {
 }
 
 impl ConcurrencyLimit {
-    /// The node takes clients from now on.
+    /// Starts admitting requests.
     pub(super) fn begin(&self) {
         self.have_begun.store(true, Ordering::Relaxed);
         self.free.add_permits(REQUESTS);
@@ -63,7 +64,7 @@ impl ConcurrencyLimit {
         self.have_begun.load(Ordering::Relaxed)
     }
 
-    /// The node ends. Who has waited for it to begin waits for nothing.
+    /// Fails the waiting requests if the node shuts down before it has started.
     pub(super) fn end(&self) {
         if !self.have_begun() {
             self.free.close();
@@ -76,19 +77,19 @@ pub(super) async fn wait(State(app): State<App>, request: Request, next: Next) -
         return next.run(request).await;
     }
     let (head, body) = request.into_parts();
-    // Before it has a turn: who sends slowly keeps nobody waiting by that.
+    // Read the body before taking a permit, so that a slow sender does not block others.
     let (body, _room) = match take_in(body, &app.turns.pieces).await {
         Ok(taken) => taken,
         Err(refused) => return refused.into_response(),
     };
     let refused = |code, why: &str| problem(StatusCode::SERVICE_UNAVAILABLE, code, why).into_response();
     let Ok(turn) = Arc::clone(&app.turns.free).acquire_owned().await else {
-        return refused("TRYAGAIN", "the node ends");
+        return refused("TRYAGAIN", "the node is shutting down");
     };
     let turn = match head.uri.path() {
         "/merges" => match Arc::clone(&app.turns.followers).try_acquire_owned() {
             Ok(place) => place,
-            Err(_) => return refused("BUSY", "so many follow merges already (256): go to another node"),
+            Err(_) => return refused("BUSY", "too many /merges streams are open (limit 256): try another node"),
         },
         _ => turn,
     };
@@ -96,16 +97,16 @@ pub(super) async fn wait(State(app): State<App>, request: Request, next: Next) -
     response.map(|body| Body::new(Taken { body, has_begun: false, _turn: Some(turn) }))
 }
 
-/// Takes a body in. What has come has its room until the request is answered; what has not come takes none.
+/// Reads a body. The bytes received so far count against the budget until the handler returns.
 async fn take_in(body: Body, pieces: &Arc<Semaphore>) -> Result<(Body, Option<OwnedSemaphorePermit>), Problem> {
     let mut room: Option<OwnedSemaphorePermit> = None;
     let (mut taken, mut parts) = (Vec::new(), body.into_data_stream());
     while let Some(part) = timeout(SILENT_TIME, parts.next()).await.map_err(|_| {
-        let why = format!("nothing of the body has come for {} s", SILENT_TIME.as_secs());
+        let why = format!("no body data was received for {} s", SILENT_TIME.as_secs());
         problem(StatusCode::REQUEST_TIMEOUT, "TIMEOUT", &why)
     })? {
         taken.extend_from_slice(&part.map_err(|why| problem(StatusCode::BAD_REQUEST, "ERR", &why.to_string()))?);
-        // What is too long whoever reads it says.
+        // The handler reports an oversized body.
         if taken.len() as u64 > MAX_VALUE_BYTES {
             break;
         }
@@ -113,7 +114,7 @@ async fn take_in(body: Body, pieces: &Arc<Semaphore>) -> Result<(Body, Option<Ow
         if lacks > 0 {
             let more = timeout(SILENT_TIME, Arc::clone(pieces).acquire_many_owned(lacks as u32)).await;
             let Ok(Ok(more)) = more else {
-                let why = "the node has its hands full of large bodies: try again";
+                let why = "the node is receiving too many large bodies: try again";
                 return Err(problem(StatusCode::SERVICE_UNAVAILABLE, "BUSY", why));
             };
             match &mut room {
@@ -125,11 +126,11 @@ async fn take_in(body: Body, pieces: &Arc<Semaphore>) -> Result<(Body, Option<Ow
     Ok((Body::from(taken), room))
 }
 
-/// An answer whose turn is over when it has been taken, or given up.
+/// A response body that holds its permit until it is sent or dropped.
 struct Taken {
     body: Body,
-    /// Is a part of it on its way? Whoever sends it lets go of a body that says it is at its end, while the client has
-    /// yet to take that part.
+    /// Whether sending has begun. Hyper drops a body that reports its end, even if the client has not read the last
+    /// frame.
     has_begun: bool,
     _turn: Option<OwnedSemaphorePermit>,
 }
@@ -156,8 +157,8 @@ impl HttpBody for Taken {
 mod tests {
     use super::*;
 
-    /// The story: an answer of one part counted as taken once that part was on its way, and a thousand clients who took
-    /// nothing could have a greatest value each.
+    /// If a one-frame response released its permit once the frame was queued, a thousand clients that read nothing
+    /// could each hold a value of the maximum size.
     #[test]
     fn an_answer_is_not_at_its_end_while_its_only_part_is_on_its_way() {
         let room = Arc::new(Semaphore::new(1));

@@ -1,4 +1,4 @@
-//! Who may ask: the same people as at the Redis port, and no web page of somebody else's.
+//! Authenticates HTTP requests as ACL users, and rejects cross-site browser requests.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -17,7 +17,7 @@ use super::{App, headers};
 use crate::acl::{Occasion, User};
 use crate::config::MAX_VALUE_BYTES;
 
-/// How long a request may take to come in and be carried out; what waits longer on purpose is asked for again.
+/// The time limit for receiving and executing a request. A client that wants to block for longer must retry.
 const REQUEST_TIME: Duration = Duration::from_secs(120);
 
 pub(super) async fn check(State(app): State<App>, request: Request, next: Next) -> Response {
@@ -28,23 +28,32 @@ pub(super) async fn check(State(app): State<App>, request: Request, next: Next) 
 
 async fn serve(app: App, request: Request, next: Next) -> Response {
     if is_of_another_site(request.headers(), !app.node.acl.is_open()) {
-        return problem(StatusCode::FORBIDDEN, "DENIED", "pages of other sites may not ask here").into_response();
+        return problem(
+            StatusCode::FORBIDDEN,
+            "DENIED",
+            "cross-site requests are not allowed; without a password, Host must be an IP address or localhost",
+        )
+        .into_response();
     }
-    // Whether the process is there is no secret.
+    // `/health` needs no authentication.
     let user = user_of(&app, request.headers());
     if request.uri().path() != "/health" && user.is_none() {
-        let refused = problem(StatusCode::UNAUTHORIZED, "NOAUTH", "authentication required: a user and his password");
+        let refused = problem(
+            StatusCode::UNAUTHORIZED,
+            "NOAUTH",
+            "authentication required: give a valid user and password (HTTP Basic)",
+        );
         let mut refused = refused.into_response();
         let how = HeaderValue::from_static("Basic realm=\"dotted\"");
         refused.headers_mut().insert(header::WWW_AUTHENTICATE, how);
         return refused;
     }
     if request.uri().path() != "/health" && app.node.pause.is_stopped() {
-        let why = "another node says that this one must not go on: its log has the reason";
+        let why = "this node has stopped serving because another node rejected it: see its log";
         return problem(StatusCode::SERVICE_UNAVAILABLE, "TRYAGAIN", why).into_response();
     }
     if announced_bytes(request.headers()).is_some_and(|bytes| bytes > MAX_VALUE_BYTES) {
-        let why = format!("a request has at most {MAX_VALUE_BYTES} bytes");
+        let why = format!("the request body exceeds the limit of {MAX_VALUE_BYTES} bytes");
         return problem(StatusCode::PAYLOAD_TOO_LARGE, "ERR", &why).into_response();
     }
     if let Err(refused) = headers::check(request.method(), request.uri().path(), request.headers()) {
@@ -61,9 +70,8 @@ fn announced_bytes(headers: &HeaderMap) -> Option<u64> {
     headers.get(header::CONTENT_LENGTH)?.to_str().ok()?.parse().ok()
 }
 
-/// Browsers say which page a request comes from, whether that page may read the answer or not. A name that somebody
-/// else's server has been given for this machine makes a page of theirs look like one of ours: without a password, only
-/// addresses and `localhost` are names of this node.
+/// Returns whether the request comes from a page of another site, according to the headers that browsers add. DNS
+/// rebinding makes a foreign page look same-origin, so without a password `Host` must be an IP address or `localhost`.
 fn is_of_another_site(headers: &HeaderMap, asks_for_password: bool) -> bool {
     let text = |name| headers.get(name).map(|value| value.to_str().unwrap_or("?"));
     let host = text(header::HOST).unwrap_or_default();
@@ -77,8 +85,7 @@ fn is_of_another_site(headers: &HeaderMap, asks_for_password: bool) -> bool {
     !is_ours || is_foreign || origin.is_some_and(|origin| origin != host)
 }
 
-/// Who asks: whoever the request says, if it knows his password; where it says nothing, the user `default`, if he needs
-/// none.
+/// Returns the user of valid Basic credentials. Without credentials, returns `default` if it needs no password.
 fn user_of(app: &App, headers: &HeaderMap) -> Option<Arc<User>> {
     let acl = &app.node.acl;
     let Some(given) = headers.get(header::AUTHORIZATION) else {

@@ -5,7 +5,7 @@ use axum::http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode, header}
 
 use super::problem::{Problem, bad_request, problem};
 
-/// Carries the context: of what was read, or of what was written.
+/// Carries the causal context of a read or a write.
 pub(super) const CONTEXT: HeaderName = HeaderName::from_static("x-dotted-context");
 
 /// Refuses the headers that the route does not honour. Only `/kv/<key>` has entity tags.
@@ -55,12 +55,12 @@ pub(super) fn finish(headers: &mut HeaderMap) {
     let caching = if headers.contains_key(header::ETAG) { "private, no-cache" } else { "no-store" };
     headers.insert(header::CACHE_CONTROL, HeaderValue::from_static(caching));
     headers.insert(header::ACCEPT_RANGES, HeaderValue::from_static("none"));
-    // Values are whatever a client has written: they are never taken for a page.
+    // Values are client data, so browsers must never sniff them as HTML.
     headers.insert(header::X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
 }
 
-/// Does a conditional header name the current context, or `*`? `None` if the request does not have the header.
-/// `If-Match` compares strongly, so a weak tag matches in `If-None-Match` only.
+/// Returns whether a conditional header names the current context or `*`, or `None` if the header is absent. `If-Match`
+/// compares strongly, so a weak tag matches in `If-None-Match` only.
 pub(super) fn names(headers: &HeaderMap, name: &HeaderName, context: &str) -> Option<bool> {
     let lines = headers.get_all(name).iter().filter_map(|line| line.to_str().ok());
     let mut tags = lines.flat_map(|line| line.split(',')).map(str::trim);

@@ -1,4 +1,4 @@
-//! Replies as JSON.
+//! Converts between replies and JSON.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -6,7 +6,7 @@ use serde_json::{Map, Value, json};
 
 use crate::resp::Reply;
 
-/// A text; bytes that are none are `{"base64": ..}`.
+/// Converts bytes to a JSON string, or to `{"base64": ..}` if they are not UTF-8.
 pub(super) fn text(bytes: &[u8]) -> Value {
     match std::str::from_utf8(bytes) {
         Ok(text) => Value::from(text),
@@ -14,10 +14,10 @@ pub(super) fn text(bytes: &[u8]) -> Value {
     }
 }
 
-/// From here on not every whole number is a double: one that was written with more digits is not known any more.
+/// 2^53. Above it a double cannot represent every integer, so parsing may have lost digits.
 const EXACT: f64 = 9_007_199_254_740_992.0;
 
-/// The bytes of a text, of `{"base64": ..}`, or of a number; nothing if it was not read as it was written.
+/// Returns the bytes of a string, a number or `{"base64": ..}`. Returns `None` for other values and inexact numbers.
 pub(super) fn bytes(value: &Value) -> Option<Vec<u8>> {
     match value {
         Value::String(text) => Some(text.clone().into_bytes()),
@@ -28,7 +28,7 @@ pub(super) fn bytes(value: &Value) -> Option<Vec<u8>> {
     }
 }
 
-/// Whatever a command has said.
+/// Converts a reply to JSON.
 pub(super) fn of(reply: &Reply) -> Value {
     match reply {
         Reply::Simple(said) => Value::from(said.as_ref()),
@@ -51,7 +51,7 @@ pub(super) fn of(reply: &Reply) -> Value {
     }
 }
 
-/// An object, if all names are texts.
+/// Converts pairs to an object, if all names are strings.
 fn object(pairs: &[(Reply, Reply)]) -> Option<Value> {
     let named = pairs.iter().map(|(name, value)| match of(name) {
         Value::String(name) => Some((name, of(value))),

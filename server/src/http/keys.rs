@@ -1,13 +1,13 @@
-//! `/kv/<key>`: values, with what was seen of them in a header.
+//! `/kv/<key>`: reads and writes values, with their causal context in a header.
 //!
-//! | request | means |
+//! | request | effect |
 //! |---|---|
 //! | `GET` | the value; 300 and all of them, if there are siblings; 404 |
 //! | `PUT`, `POST` | replaces what the coordinator sees, as `SET` does |
-//! | the same with `X-Dotted-Context` | replaces exactly what that context has seen (`-`: nothing) |
-//! | the same with `If-Match: "context"` | replaces it only if there is a value, and none that the context has not seen |
-//! | the same with `If-Match: *` | writes only if there is a value |
-//! | the same with `If-None-Match: *` | writes only if there is nothing |
+//! | `PUT`, `POST` with `X-Dotted-Context` | replaces exactly what that context has seen (`-`: nothing) |
+//! | `PUT`, `POST` with `If-Match: "context"` | replaces it only if there is a value, and none that the context has not seen |
+//! | `PUT`, `POST` with `If-Match: *` | writes only if there is a value |
+//! | `PUT`, `POST` with `If-None-Match: *` | writes only if there is nothing |
 //! | `DELETE` | removes what the coordinator sees, or what the context has seen |
 
 use axum::Json;
@@ -28,16 +28,16 @@ use super::json;
 use super::problem::{Problem, bad_request, problem, refused};
 use crate::resp::Reply;
 
-/// Says how many siblings there are now.
+/// Carries the number of siblings after a write.
 const SIBLINGS: HeaderName = HeaderName::from_static("x-dotted-siblings");
-/// Who took part, if that was asked for: owners, those that stood in for owners, and who of both has it on disk.
+/// The receipt headers: the owners and stand-ins that took part, and those of them that have the write on disk.
 const RECEIPT: [HeaderName; 3] = [
     HeaderName::from_static("x-dotted-owners"),
     HeaderName::from_static("x-dotted-stand-ins"),
     HeaderName::from_static("x-dotted-on-disk"),
 ];
 
-/// What a request chooses behind its `?`.
+/// The query parameters of a request.
 #[derive(Debug, Default, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Choices {
@@ -54,7 +54,7 @@ pub(super) struct Choices {
 }
 
 impl Choices {
-    /// The command with these quorums.
+    /// Wraps the command in `DOT.WITH` if any of its options is set.
     pub(super) fn around(&self, command: Words) -> Words {
         let number = |name, n: Option<u32>| n.map(|n| [String::from(name), n.to_string()]);
         let numbers = [
@@ -74,15 +74,17 @@ impl Choices {
         words(["DOT.WITH".to_owned()].into_iter().chain(chosen)).into_iter().chain(command).collect()
     }
 
-    /// Does a request for values choose what only another one can?
+    /// Rejects `ttl_ms`.
     fn without_expiry(&self) -> Result<(), Problem> {
-        self.ttl_ms.map_or(Ok(()), |_| Err(bad_request("ttl_ms goes with PUT and POST without a context or a field")))
+        self.ttl_ms.map_or(Ok(()), |_| {
+            Err(bad_request("ttl_ms applies only to PUT and POST on /kv/<key>, without a context or a field"))
+        })
     }
 
-    /// Does a request that takes no more choose more than quorums?
+    /// Rejects all parameters except the quorum options and the timeout.
     pub(super) fn only_quorums(&self) -> Result<(), Problem> {
-        self.field.as_ref().map_or(Ok(()), |_| Err(bad_request("field goes with /kv/<key>")))?;
-        self.receipt.map_or(Ok(()), |_| Err(bad_request("receipt goes with /kv/<key>")))?;
+        self.field.as_ref().map_or(Ok(()), |_| Err(bad_request("field applies only to /kv/<key>")))?;
+        self.receipt.map_or(Ok(()), |_| Err(bad_request("receipt applies only to /kv/<key>")))?;
         self.without_expiry()
     }
 
@@ -92,7 +94,7 @@ impl Choices {
     }
 }
 
-/// A request that is being carried out: what it chooses, and who has taken part.
+/// A request in progress, with its parameters and its receipt.
 struct Errand {
     app: App,
     choices: Choices,
@@ -186,7 +188,7 @@ impl Errand {
                 return match (reply, seen) {
                     (Reply::Error(why), _) => Err(refused(&why)),
                     (Reply::Null | Reply::Integer(0), Seen::Nothing) => {
-                        Err(problem(StatusCode::PRECONDITION_FAILED, "ERR", "there is something already"))
+                        Err(problem(StatusCode::PRECONDITION_FAILED, "ERR", "the key or field already exists"))
                     }
                     (Reply::Null, _) => Err(not_current()),
                     _ => Ok(StatusCode::NO_CONTENT.into_response()),
@@ -219,7 +221,7 @@ impl Errand {
                 written(self.run(command).await)
             }
             Seen::Only(_) | Seen::Something | Seen::Nothing => {
-                Err(bad_request("DELETE takes X-Dotted-Context, or nothing"))
+                Err(bad_request("DELETE supports X-Dotted-Context, but not If-Match or If-None-Match"))
             }
         }
     }
@@ -231,12 +233,12 @@ impl Errand {
     }
 }
 
-/// The key in a path, whatever bytes it has.
+/// Returns the percent-decoded key of a path.
 pub(super) fn key_in(uri: &Uri, below: &str) -> Vec<u8> {
     percent_decode_str(uri.path().strip_prefix(below).unwrap_or_default()).collect()
 }
 
-/// Query parameters that are none are said, in this project's words.
+/// Query parameters or their rejection, which handlers turn into a JSON error.
 pub(super) type Asked<T> = Result<Query<T>, QueryRejection>;
 
 pub(super) fn chosen<T>(asked: Asked<T>) -> Result<T, Problem> {
@@ -259,7 +261,7 @@ fn siblings_of(reply: Reply) -> Result<(Option<String>, Vec<Reply>), Problem> {
                 _ => Ok((context, Vec::new())),
             }
         }
-        other => Err(problem(StatusCode::INTERNAL_SERVER_ERROR, "ERR", &format!("{other:?} was not expected"))),
+        other => Err(problem(StatusCode::INTERNAL_SERVER_ERROR, "ERR", &format!("unexpected reply {other:?}"))),
     }
 }
 
@@ -275,7 +277,7 @@ fn context_headers(context: &str) -> HeaderMap {
 }
 
 fn not_current() -> Problem {
-    let why = "there is no value, or there is something the context has not seen: read it, and try again";
+    let why = "there is no value, or it has changed since the context was read: read it again and retry";
     problem(StatusCode::PRECONDITION_FAILED, "ERR", why)
 }
 
@@ -294,7 +296,7 @@ pub(super) async fn read(
     Ok(errand.answer(response))
 }
 
-/// What a value looks like: nobody has said what it is.
+/// Guesses a value's content type, as none is stored.
 fn kind_of(value: &[u8]) -> &'static str {
     let begins = value.first().is_some_and(|first| b"{[\"".contains(first));
     if begins && serde_json::from_slice::<serde::de::IgnoredAny>(value).is_ok() {
@@ -306,17 +308,17 @@ fn kind_of(value: &[u8]) -> &'static str {
     }
 }
 
-/// What a request that writes has seen.
+/// The context or precondition that a write request carries.
 enum Seen {
-    /// It does not say.
+    /// No header.
     Unsaid,
-    /// This, and something else does not matter.
+    /// `X-Dotted-Context`: replaces what the context covers, and keeps other siblings.
     Context(Vec<u8>),
-    /// This, and nothing else may be there.
+    /// `If-Match` with an ETag: the context must cover every sibling.
     Only(Vec<u8>),
-    /// Something must be there.
+    /// `If-Match: *`: a value must exist.
     Something,
-    /// Nothing may be there.
+    /// `If-None-Match: *`: no value may exist.
     Nothing,
 }
 
@@ -329,11 +331,11 @@ impl Seen {
             (None, Some(all), None) if all == b"*" => Ok(Self::Something),
             (None, Some(tag), None) => match tag.strip_prefix(b"\"").and_then(|tag| tag.strip_suffix(b"\"")) {
                 Some(context) if !context.contains(&b'"') => Ok(Self::Only(context.to_vec())),
-                _ => Err(bad_request("If-Match takes * or one ETag, in its quotes")),
+                _ => Err(bad_request("If-Match takes * or one quoted ETag")),
             },
             (None, None, Some(all)) if all == b"*" => Ok(Self::Nothing),
-            (None, None, Some(_)) => Err(bad_request("If-None-Match takes * where something is written")),
-            _ => Err(bad_request("X-Dotted-Context, If-Match and If-None-Match do not go together")),
+            (None, None, Some(_)) => Err(bad_request("If-None-Match takes only * on a write")),
+            _ => Err(bad_request("X-Dotted-Context, If-Match and If-None-Match cannot be combined")),
         }
     }
 }
@@ -352,7 +354,7 @@ pub(super) async fn write(
 }
 
 impl Choices {
-    /// As somebody writes who knows nothing of contexts.
+    /// Builds the Redis command for a write without a context.
     fn plain_write(&self, key: &[u8], value: &[u8], seen: &Seen) -> Words {
         let must_be_new = matches!(seen, Seen::Nothing);
         match &self.field {
@@ -396,7 +398,7 @@ pub(super) async fn remove(
     Ok(errand.answer(response))
 }
 
-/// Which keys to list.
+/// The query parameters of `GET /kv`.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Listing {
@@ -406,7 +408,7 @@ pub(super) struct Listing {
     conflicts: Option<bool>,
 }
 
-/// Some keys, and where the next page begins; `"0"`: there is none.
+/// Lists a page of keys with the next cursor, which is `"0"` after the last page.
 pub(super) async fn list(State(app): State<App>, asked: Asked<Listing>) -> Result<Response, Problem> {
     let listing = chosen(asked)?;
     let name = if listing.conflicts == Some(true) { "DOT.CONFLICTS" } else { "SCAN" };

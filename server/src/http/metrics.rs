@@ -1,4 +1,4 @@
-//! What Prometheus reads.
+//! Prometheus metrics.
 
 use std::sync::atomic::Ordering;
 use std::time::UNIX_EPOCH;
@@ -15,14 +15,14 @@ use crate::net::tls::certificates::RunsOut;
 use crate::node::Node;
 use crate::telemetry::latency::Shown;
 
-/// What this node and another lack of each other, in events.
+/// The replication lag between this node and a peer, in events.
 #[derive(Debug)]
 pub struct Lack {
     /// The other node's name.
     pub node: String,
-    /// By its last word, it lacks so many that are here.
+    /// Events that this node has and the peer lacks, as of the peer's last report.
     pub there: i64,
-    /// This node lacks so many that are there.
+    /// Events that the peer has and this node lacks.
     pub here: i64,
 }
 
@@ -47,19 +47,19 @@ struct Code {
     code: String,
 }
 
-/// The node's figures, in the text format of OpenMetrics.
+/// Renders the node's metrics in the OpenMetrics text format.
 #[must_use]
 pub fn render(node: &Node, keys: Option<i64>, lacks: &[Lack]) -> String {
     let view = node.view();
     let mut registry = Registry::with_prefix("dotted");
     let mut counter = |name: &str, help: &str, value: u64| registry.register(name, help, ConstCounter::new(value));
-    counter("commands", "Commands carried out", node.stats.commands());
-    counter("connections", "Connections taken, and requests over HTTP", node.next_client.load(Ordering::Relaxed) - 1);
-    counter("merges", "Merges that changed something", node.merges.load(Ordering::Relaxed));
-    counter("slow_commands", "Commands noted in the slow log", node.slow_log.noted());
+    counter("commands", "Commands executed", node.stats.commands());
+    counter("connections", "Connections accepted, plus HTTP requests", node.next_client.load(Ordering::Relaxed) - 1);
+    counter("merges", "Merges that changed local state", node.merges.load(Ordering::Relaxed));
+    counter("slow_commands", "Commands recorded in the slow log", node.slow_log.noted());
     let hedges = node.stats.hedges();
-    counter("reads_of_others", "Reads that asked as many owners as had to answer, and could ask more", hedges.reads);
-    counter("hedged_reads", "Those that asked the others as well, as the first kept them waiting", hedges.hedged);
+    counter("reads_of_others", "Reads that first contacted only a quorum of owners and could be hedged", hedges.reads);
+    counter("hedged_reads", "Reads that contacted further owners because the first were slow", hedges.hedged);
     for (name, help, value) in node.peers.counters.all() {
         counter(name, help, value);
     }
@@ -67,29 +67,29 @@ pub fn render(node: &Node, keys: Option<i64>, lacks: &[Lack]) -> String {
     for (code, count) in node.stats.errors() {
         errors.get_or_create(&Code { code }).inc_by(count);
     }
-    registry.register("errors", "Errors that clients were told, by the first word", errors);
+    registry.register("errors", "Error replies sent to clients, by error code", errors);
     let mut gauge = |name: &str, help: &str, value: i64| registry.register(name, help, ConstGauge::new(value));
     if let Some(keys) = keys {
-        gauge("keys", "Keys of the whole cluster, each counted once", keys);
+        gauge("keys", "Distinct keys in the whole cluster", keys);
     }
-    gauge("clients", "Clients that are connected", node.clients.count() as i64);
-    gauge("waiting_clients", "Clients that wait for a key", node.waiting_clients.count() as i64);
-    gauge("members", "Nodes of the cluster", view.members.current().count() as i64);
-    gauge("members_alive", "Nodes that answer, this one among them", view.alive.len() as i64);
-    gauge("peer_queue_bytes", "Bytes that wait for other nodes", node.peers.queued_bytes() as i64);
+    gauge("clients", "Connected clients", node.clients.count() as i64);
+    gauge("waiting_clients", "Clients blocked on a key", node.waiting_clients.count() as i64);
+    gauge("members", "Members of the cluster", view.members.current().count() as i64);
+    gauge("members_alive", "Reachable members, including this node", view.alive.len() as i64);
+    gauge("peer_queue_bytes", "Bytes queued for other nodes", node.peers.queued_bytes() as i64);
     let standing = node.peers.counters.standing_bytes() as i64;
-    gauge("standing_bytes", "What this node keeps for owners that do not answer", standing);
+    gauge("standing_bytes", "Bytes held as a stand-in for unreachable owners", standing);
     let uptime = ConstGauge::new(node.started.elapsed().as_secs_f64());
-    registry.register_with_unit("uptime", "Since the node was started", Unit::Seconds, uptime);
+    registry.register_with_unit("uptime", "Time since the node started", Unit::Seconds, uptime);
     if let Some(bytes) = resident_bytes() {
-        registry.register_with_unit("resident", "Memory the process has", Unit::Bytes, ConstGauge::new(bytes));
+        registry.register_with_unit("resident", "Resident memory of the process", Unit::Bytes, ConstGauge::new(bytes));
     }
     let certificates = Family::<ShownTo, Gauge>::default();
     for RunsOut { shown_to, at, .. } in node.certificates.run_out() {
         let at = at.duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
         certificates.get_or_create(&ShownTo { shown_to }).set(at as i64);
     }
-    let help = "When the certificate runs out that is shown to clients or nodes, since 1970";
+    let help = "Expiry time of the certificate presented to clients or nodes, as Unix time";
     registry.register_with_unit("certificate_expiry", help, Unit::Seconds, certificates);
     let partitions = Family::<Partitions, Gauge>::default();
     let count = |of: fn(&replica::Replicas) -> &Vec<replica::NodeId>| {
@@ -98,21 +98,21 @@ pub fn render(node: &Node, keys: Option<i64>, lacks: &[Lack]) -> String {
     partitions.get_or_create(&Partitions { state: "serving" }).set(count(|replicas| &replicas.serving));
     partitions.get_or_create(&Partitions { state: "filling" }).set(count(|replicas| &replicas.filling));
     partitions.get_or_create(&Partitions { state: "giving_away" }).set(count(|replicas| &replicas.former));
-    registry.register("partitions", "Partitions of this node", partitions);
+    registry.register("partitions", "Partitions on this node, by state", partitions);
     let missing = Family::<Between, Gauge>::default();
     for lack in lacks {
         let between = |missing| Between { peer: lack.node.clone(), missing };
         missing.get_or_create(&between("there")).set(lack.there);
         missing.get_or_create(&between("here")).set(lack.here);
     }
-    registry.register("missing_events", "Events that one of two nodes has and the other lacks", missing);
+    registry.register("missing_events", "Events missing on the peer (there) or on this node (here)", missing);
     let took = Shown::families(
         "command_duration",
-        "From when a command was read until its reply was there; commands that wait for others are left out",
+        "Time from reading a command until its reply is ready, excluding blocked commands",
         &node.latencies,
     );
     registry.register_collector(Box::new(took));
-    let took = Shown::one("sync_duration", "A batch of writes until it is on disk", &node.disk.syncs);
+    let took = Shown::one("sync_duration", "Time to write a batch and sync it to disk", &node.disk.syncs);
     registry.register_collector(Box::new(took));
     let mut text = String::new();
     // Writing into a string does not fail.
@@ -120,7 +120,7 @@ pub fn render(node: &Node, keys: Option<i64>, lacks: &[Lack]) -> String {
     text
 }
 
-/// What the system says that the process has in memory, where it says so.
+/// Returns the resident set size, if `/proc` reports it.
 fn resident_bytes() -> Option<i64> {
     let text = std::fs::read_to_string("/proc/self/status").ok()?;
     let line = text.lines().find_map(|line| line.strip_prefix("VmRSS:"))?;

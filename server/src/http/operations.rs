@@ -1,4 +1,4 @@
-//! How the node is: for people, for load balancers, for Prometheus.
+//! Monitoring routes: health, readiness, metrics, status and the merge stream.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -29,12 +29,12 @@ pub(super) async fn description() -> Response {
     ([(header::CONTENT_TYPE, "application/json")], DESCRIPTION).into_response()
 }
 
-/// The process is there.
+/// Liveness: succeeds while the process runs.
 pub(super) async fn health() -> &'static str {
     "ok\n"
 }
 
-/// Does the node hold what it owns, and does it see a majority of the owners of everything?
+/// Readiness: succeeds if the node has bootstrapped its partitions and reaches a majority of every partition's owners.
 pub(super) async fn ready(State(app): State<App>) -> Response {
     let view = app.node.view();
     let (mut filling, mut unreachable) = (0, 0);
@@ -72,12 +72,12 @@ fn lacks(entropy: &Value) -> Vec<metrics::Lack> {
     entropy.as_array().into_iter().flatten().map(lack).collect()
 }
 
-/// All that the page shows at a glance: members, who owns which partition, what they lack of each other.
+/// Returns the data for the web page: members, partition owners and replication lag.
 pub(super) async fn status(State(app): State<App>) -> Result<Response, Problem> {
     app.commands.check(&words(["INFO"]))?;
     let mut said = [Value::Null, Value::Null, Value::Null];
     for (said, command) in said.iter_mut().zip(["DOT.STATUS", "DOT.ENTROPY", "DOT.LAYOUT SHOW"]) {
-        // While a part of the cluster is away, what can be said is.
+        // If part of the cluster is unreachable, report what is available.
         match app.commands.run(words(command.split(' '))).await {
             Reply::Error(_) => {}
             reply => *said = json::of(&reply),
@@ -129,7 +129,7 @@ pub(super) async fn status(State(app): State<App>) -> Result<Response, Problem> 
     .into_response())
 }
 
-/// Follows the merges of this node, until it is dropped, or its user may not any more.
+/// A subscription to this node's merges. It ends on drop, or when its user loses the permission.
 struct Follower {
     node: Arc<Node>,
     user: Arc<User>,
@@ -164,12 +164,12 @@ impl Drop for Follower {
     }
 }
 
-/// What whoever follows merges must be allowed.
+/// The command that a user must be allowed to run to stream merges.
 fn follow() -> Words {
     words([&b"SUBSCRIBE"[..], merge_report::CHANNEL])
 }
 
-/// Each merge of this node as it happens, as server-sent events.
+/// Streams this node's merges as server-sent events.
 pub(super) async fn merges(State(app): State<App>) -> Result<Response, Problem> {
     let user = app.commands.check(&follow())?;
     let stream = unfold(Follower::new(&app.node, user), Follower::next);

@@ -1,4 +1,4 @@
-//! The web page: files within the program, which need nothing else from anywhere.
+//! The web page. Its files are embedded in the binary and load nothing external.
 
 use axum::Router;
 use axum::http::header;
@@ -7,7 +7,7 @@ use axum::routing::get;
 
 use super::App;
 
-/// Nothing is loaded from elsewhere, and nothing written by a client is taken for code.
+/// The content security policy: no external resources, and no inline code that client data could inject.
 const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; connect-src 'self'; img-src 'self' data:; \
      base-uri 'none'; form-action 'none'; frame-ancestors 'none'";
 

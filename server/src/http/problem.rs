@@ -1,11 +1,11 @@
-//! What went wrong, as HTTP says it: a status, and JSON with the error's code and a sentence.
+//! HTTP errors: a status, and a JSON body with an error code and a message.
 
 use axum::Json;
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use serde_json::json;
 
-/// An answer that says why not.
+/// An error response.
 #[derive(Debug)]
 pub(super) struct Problem {
     status: StatusCode,
@@ -23,12 +23,12 @@ pub(super) fn problem(status: StatusCode, code: &str, message: &str) -> Problem 
     Problem { status, code: code.to_owned(), message: message.to_owned() }
 }
 
-/// The client has asked for something that is none.
+/// Returns a 400 error.
 pub(super) fn bad_request(message: &str) -> Problem {
     problem(StatusCode::BAD_REQUEST, "ERR", message)
 }
 
-/// A command's error.
+/// Converts a command's error reply.
 pub(super) fn refused(text: &str) -> Problem {
     let (code, message) = text.split_once(' ').unwrap_or((text, ""));
     let status = match code {
@@ -42,9 +42,9 @@ pub(super) fn refused(text: &str) -> Problem {
 }
 
 pub(super) async fn nothing_here() -> Problem {
-    problem(StatusCode::NOT_FOUND, "ERR", "there is nothing here: /openapi.json says what there is")
+    problem(StatusCode::NOT_FOUND, "ERR", "no such route: see /openapi.json")
 }
 
 pub(super) async fn other_method() -> Problem {
-    problem(StatusCode::METHOD_NOT_ALLOWED, "ERR", "not by this method: /openapi.json says by which")
+    problem(StatusCode::METHOD_NOT_ALLOWED, "ERR", "method not allowed on this route: see /openapi.json")
 }

@@ -1,4 +1,4 @@
-//! `/types/<key>`: whatever a key holds, as JSON; and `/command`: any command.
+//! `/types/<key>` reads and changes a key of any type as JSON, and `/command` executes any command.
 
 use axum::Json;
 use axum::extract::State;
@@ -23,7 +23,7 @@ pub(super) async fn read(State(app): State<App>, uri: Uri, asked: Asked<Choices>
     let kind = match run(words([b"TYPE", &key[..]])).await {
         Reply::Simple(kind) => kind,
         Reply::Error(why) => return Err(refused(&why)),
-        _ => return Err(problem(StatusCode::INTERNAL_SERVER_ERROR, "ERR", "the type was not said")),
+        _ => return Err(problem(StatusCode::INTERNAL_SERVER_ERROR, "ERR", "unexpected reply to TYPE")),
     };
     let command = match kind.as_ref() {
         "none" => return Err(problem(StatusCode::NOT_FOUND, "ERR", "no such key")),
@@ -48,42 +48,44 @@ pub(super) async fn read(State(app): State<App>, uri: Uri, asked: Asked<Choices>
     Ok(Json(shown).into_response())
 }
 
-/// What can be done to a key: all that is given, at once.
+/// The changes to one key, applied in one transaction.
 #[derive(Debug, Default, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub(super) struct Change {
-    /// A counter: by so much.
+    /// The amount to add to a counter.
     increment: Option<Value>,
-    /// A set: these members more.
+    /// Members to add to a set.
     add: Vec<Value>,
-    /// A set: these members less.
+    /// Members to remove from a set.
     remove: Vec<Value>,
-    /// A hash: these fields have these values.
+    /// Hash fields to set.
     set: Map<String, Value>,
-    /// A hash: these fields less.
+    /// Hash fields to remove.
     unset: Vec<Value>,
-    /// A hash: these fields by so much.
+    /// Amounts to add to hash fields.
     increment_fields: Map<String, Value>,
-    /// A sorted set: these members have these scores.
+    /// Scores to set in a sorted set.
     scores: Map<String, Value>,
-    /// A sorted set: these members by so much.
+    /// Amounts to add to scores.
     increment_scores: Map<String, Value>,
-    /// A sorted set: these members less.
+    /// Members to remove from a sorted set.
     unrank: Vec<Value>,
-    /// A list: these elements behind the last.
+    /// Elements to append to a list.
     push: Vec<Value>,
-    /// A list: these elements before the first.
+    /// Elements to prepend to a list.
     push_front: Vec<Value>,
-    /// It ends after so many milliseconds.
+    /// The TTL to set, in milliseconds.
     ttl_ms: Option<u64>,
 }
 
 impl Change {
-    /// As commands on the key.
+    /// Translates the changes to commands on the key.
     fn commands(&self, key: &[u8]) -> Result<Vec<Words>, Problem> {
         let bytes = |value: &Value| {
             json::bytes(value).ok_or_else(|| {
-                bad_request(&format!("{value} is neither a text, a number of few digits, nor {{\"base64\": ..}}"))
+                bad_request(&format!(
+                    "{value} is not a string, a number small enough to be exact, or {{\"base64\": ..}}"
+                ))
             })
         };
         let begin = |name: &str| words([name.as_bytes(), key]);
@@ -130,18 +132,19 @@ impl Change {
         }
         if commands.is_empty() {
             return Err(bad_request(
-                "nothing to do: name something of increment, add, remove, set, unset, increment_fields, scores, increment_scores, unrank, push, push_front, ttl_ms",
+                "nothing to do: give at least one of increment, add, remove, set, unset, increment_fields, scores, \
+                 increment_scores, unrank, push, push_front, ttl_ms",
             ));
         }
         Ok(commands)
     }
 }
 
-/// How many words a command made of a request may have.
+/// The maximum number of arguments that one request may produce.
 const MAX_WORDS: usize = 65_536;
 
 fn check_words(count: usize) -> Result<(), Problem> {
-    let why = format!("a command has at most {MAX_WORDS} words here");
+    let why = format!("an HTTP request is limited to {MAX_WORDS} command arguments");
     if count > MAX_WORDS { Err(problem(StatusCode::PAYLOAD_TOO_LARGE, "ERR", &why)) } else { Ok(()) }
 }
 
@@ -151,7 +154,7 @@ fn body_of<T>(body: Body<T>) -> Result<T, Problem> {
     body.map(|Json(body)| body).map_err(|why| problem(why.status(), "ERR", &why.body_text()))
 }
 
-/// Everything a change names, as one transaction; says what each command has said.
+/// Applies the changes as one transaction, and returns each command's reply.
 pub(super) async fn change(
     State(app): State<App>,
     uri: Uri,
@@ -167,21 +170,21 @@ pub(super) async fn change(
     match replies.last() {
         Some(Reply::Error(why)) => Err(refused(why)),
         Some(Reply::Array(said)) => {
-            // As in Redis, what one command cannot do is no reason for the others not to be done: all of it is said.
+            // As in Redis, a failed command does not stop the others, so all replies are returned.
             let has_failed = said.iter().any(|reply| matches!(reply, Reply::Error(_)));
             let status = if has_failed { StatusCode::CONFLICT } else { StatusCode::OK };
             let mut body = json!({ "replies": said.iter().map(json::of).collect::<Vec<_>>() });
             if has_failed {
                 body["error"] = Value::from("PARTLY");
-                body["message"] = Value::from("not all of it could be done: replies say, in their order, what was");
+                body["message"] = Value::from("some changes failed and the others were applied: see replies");
             }
             Ok((status, Json(body)).into_response())
         }
-        _ => Err(problem(StatusCode::INTERNAL_SERVER_ERROR, "ERR", "nothing was said")),
+        _ => Err(problem(StatusCode::INTERNAL_SERVER_ERROR, "ERR", "unexpected reply to EXEC")),
     }
 }
 
-/// Any command, as a list of its words.
+/// Executes any command, given as an array of its name and arguments.
 pub(super) async fn command(
     State(app): State<App>,
     asked: Asked<Choices>,
@@ -192,7 +195,8 @@ pub(super) async fn command(
     let said: Option<Vec<Vec<u8>>> = body_of(body)?.iter().map(json::bytes).collect();
     check_words(said.as_ref().map_or(0, Vec::len))?;
     let said = said.filter(|said| !said.is_empty());
-    let said = said.ok_or_else(|| bad_request("a command is a list of texts and numbers: [\"SET\", \"k\", \"v\"]"))?;
+    let said =
+        said.ok_or_else(|| bad_request("a command is an array of strings and numbers: [\"SET\", \"k\", \"v\"]"))?;
     match app.commands.run(choices.around(words(said))).await {
         Reply::Error(why) => Err(refused(&why)),
         reply => Ok(Json(json!({ "reply": json::of(&reply) })).into_response()),

@@ -1,10 +1,10 @@
-//! `dotted backup` and `dotted restore`: keys as a file of commands that make them.
+//! `dotted backup` and `dotted restore`: saves keys as a file of commands that recreate them.
 //!
-//! A backup is what redis-cli `--pipe` takes, in the protocol's own words, with a last command that no server minds:
-//! `ECHO "dotted-backup <version> <keys> <CRC32 of all before, hexadecimal>"`, where the version is 4 if there is a
-//! `DOT.IMPORT`, else 3 if there are functions or buckets, else 2 if there are consumer groups, and else 1.
-//! Restored, every write gets dots of the cluster
-//! it comes into: no dot of the old one is ever used again.
+//! A backup is a sequence of RESP commands, which `redis-cli --pipe` accepts. It ends with a trailer that any server
+//! can execute: `ECHO "dotted-backup <version> <keys> <CRC32 of all preceding bytes, hexadecimal>"`. The version is 4
+//! if the file has a `DOT.IMPORT`, else 3 if it has functions or buckets, else 2 if it has consumer groups, else 1.
+//!
+//! Restored writes get new dots from the target cluster, so no dot of the old cluster is reused.
 
 use std::fs::File;
 use std::io::Read;
@@ -26,15 +26,15 @@ const MARK: &str = "dotted-backup";
 /// The flags of `dotted backup`.
 #[derive(Args, Clone, Debug)]
 pub struct BackupOptions {
-    /// The file to write, readable by its owner only; one that is there already is replaced once the new one is whole.
+    /// The file to write, readable only by its owner. An existing file is replaced once the new one is complete.
     pub file: PathBuf,
     #[command(flatten)]
     from: ServerOptions,
-    /// Only keys that match this pattern.
+    /// Back up only keys that match this pattern.
     #[arg(long, value_name = "PATTERN")]
     matching: Option<String>,
-    /// Exit with status 0 even if the server could not export everything: a Redis, or an earlier release of Dotted.
-    /// Each loss is still named.
+    /// Exit with status 0 even if the server could not export everything (a Redis, or an earlier release of Dotted).
+    /// Each loss is still reported.
     #[arg(long)]
     accept_losses: bool,
 }
@@ -42,11 +42,11 @@ pub struct BackupOptions {
 /// The flags of `dotted restore`.
 #[derive(Args, Clone, Debug)]
 pub struct RestoreOptions {
-    /// The backup.
+    /// The backup file.
     pub file: PathBuf,
     #[command(flatten)]
     to: ServerOptions,
-    /// Restore though the server has keys: each key of the backup replaces the one there.
+    /// Restore even if the server has keys. Each key in the backup replaces the existing key of that name.
     #[arg(long)]
     replace: bool,
 }
@@ -65,7 +65,7 @@ pub fn backup(options: &BackupOptions) -> Result<(), Error> {
     let failed = |why| Error::File(partial.clone(), why);
     let file = files::create_private(&partial).map_err(failed)?;
     let to = ToFile { out: BufWriter::new(file), path: partial.clone(), sum: crc32fast::Hasher::new(), version: 1 };
-    // Half a backup is of no use, and may be what has filled the disk.
+    // A partial backup is useless, and may be what filled the disk.
     let mut outcome = write_all(&mut from, options, to).inspect_err(|_| drop(std::fs::remove_file(&partial)))?;
     files::rename_durably(&partial, &options.file).map_err(|why| Error::File(options.file.clone(), why))?;
     outcome.tell("saved");
@@ -81,11 +81,11 @@ fn write_all(from: &mut Client, options: &BackupOptions, mut to: ToFile) -> Resu
     synced.map(|()| outcome).map_err(|why| Error::File(to.path, why))
 }
 
-/// Sends what a backup says to a server, once the whole of it has been looked at.
+/// Verifies a whole backup file, then sends its commands to a server.
 ///
 /// # Errors
-/// [`Error::NotABackup`] if it is damaged or cut off; nothing was sent then. [`Error::NotEmpty`] if the server has keys.
-/// [`Error::NotAllTaken`] once all others are there.
+/// [`Error::NotABackup`], before anything is sent, if the file is damaged or truncated. [`Error::NotEmpty`] if the
+/// server has keys. [`Error::NotAllTaken`], after all other keys are restored, if some were rejected.
 pub fn restore(options: &RestoreOptions) -> Result<(), Error> {
     let keys = read_backup(&options.file, &mut |_| Ok(()))?;
     let mut client = options.to.connect()?;
@@ -111,7 +111,7 @@ pub fn restore(options: &RestoreOptions) -> Result<(), Error> {
     to.finish(&mut Outcome { copied: keys, ..Outcome::default() }, "restored")
 }
 
-/// Visits the commands of a backup; how many keys it has.
+/// Visits the commands of a backup and returns its number of keys.
 fn read_backup(path: &Path, visit: &mut dyn FnMut(Words) -> Result<(), Error>) -> Result<u64, Error> {
     let failed = |why| Error::File(path.to_owned(), why);
     let not_one = |why: &str| Error::NotABackup { path: path.to_owned(), why: why.to_owned() };
@@ -121,7 +121,9 @@ fn read_backup(path: &Path, visit: &mut dyn FnMut(Words) -> Result<(), Error>) -
         let read = file.read(&mut chunk).map_err(failed)?;
         unread.extend_from_slice(&chunk[..read]);
         let mut done = 0;
-        while let Some((frame, used)) = decode(&unread[done..]).map_err(|_| not_one("it is no list of commands"))? {
+        while let Some((frame, used)) =
+            decode(&unread[done..]).map_err(|_| not_one("it is not a sequence of RESP commands"))?
+        {
             let command: Words = items(&frame).iter().map(|word| bytes(word).to_vec()).collect();
             let whole = &unread[done..done + used];
             done += used;
@@ -130,23 +132,27 @@ fn read_backup(path: &Path, visit: &mut dyn FnMut(Words) -> Result<(), Error>) -
                 let said = String::from_utf8_lossy(&command[1]).into_owned();
                 let mut rest = said.strip_prefix(MARK).unwrap_or_default().split_whitespace();
                 let version = rest.next().filter(|version| ["1", "2", "3", "4"].contains(version));
-                let version = version.ok_or_else(|| not_one("its last command is of another version"))?;
+                let version = version.ok_or_else(|| not_one("its trailer has an unsupported version"))?;
                 let keys = rest.next().and_then(|keys| keys.parse().ok()).unwrap_or(0);
                 if said != format!("{MARK} {version} {keys} {:08x}", sum.finalize()) {
                     return Err(not_one("its checksum is wrong"));
                 }
                 let rest = file.read(&mut chunk).map_err(failed)?;
-                return if done == unread.len() && rest == 0 { Ok(keys) } else { Err(not_one("more follows its end")) };
+                return if done == unread.len() && rest == 0 {
+                    Ok(keys)
+                } else {
+                    Err(not_one("it has data after its trailer"))
+                };
             }
             if command.len() < 3 {
-                return Err(not_one("a command in it makes no key"));
+                return Err(not_one("it has a command with too few arguments"));
             }
             sum.update(whole);
             visit(command)?;
         }
         unread.drain(..done);
         if read == 0 {
-            return Err(not_one("it is cut off"));
+            return Err(not_one("it is truncated"));
         }
     }
 }

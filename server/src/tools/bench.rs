@@ -1,7 +1,7 @@
-//! `dotted bench`: a load generator. It measures at the client, from when a command is sent until its answer is read.
+//! `dotted bench`: a load generator. It measures latency at the client, from sending a command to reading its reply.
 //!
-//! Each client has a connection, sends as many commands at once as `--pipeline` says, and waits for all their answers.
-//! All clients share one thread: on a machine that runs the node as well, they take a core of it.
+//! Each client has its own connection, sends `--pipeline` commands at once, and waits for all their replies. All
+//! clients share one thread, which competes for a core with a node on the same machine.
 
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
@@ -25,17 +25,17 @@ use crate::tools::client::{Address, Client, ServerOptions, Words, encode, words}
 use crate::tools::progress::bar;
 use crate::tools::table::{Table, say};
 
-/// How long an answer may take.
+/// The timeout for a reply.
 const PATIENCE: Duration = Duration::from_secs(60);
-/// What a client sends at once at most.
+/// The maximum size of one pipeline.
 const PIPELINE_BYTES: u64 = 64 * 1024 * 1024;
-/// What the names of all keys begin with.
+/// The prefix of all benchmark keys.
 const PREFIX: &str = "dotted-bench";
-/// How many keys are written, or removed, at once before and after.
+/// The batch size for writing keys before a run and removing them after it.
 const PAGE_KEYS: u64 = 500;
-/// Members of a set, fields of a hash, at most.
+/// The maximum number of members in a set, or fields in a hash.
 const MEMBERS: u64 = 1_000;
-/// The longest time that is told apart from a longer one.
+/// The upper bound of the latency histogram.
 const LONGEST_MICROS: u64 = 3_600_000_000;
 
 /// A command that is measured.
@@ -54,34 +54,34 @@ enum Measured {
 /// The flags of `dotted bench`.
 #[derive(Args, Clone, Debug)]
 pub struct BenchOptions {
-    /// What is measured, one after another.
+    /// The commands to measure, one after another.
     #[arg(long, value_enum, value_delimiter = ',', default_values = ["set", "get", "incr"])]
     commands: Vec<Measured>,
-    /// How many connections.
+    /// The number of connections.
     #[arg(long, default_value_t = 50, value_parser = clap::value_parser!(u64).range(1..=10_000))]
     clients: u64,
-    /// How many commands each sends at once.
+    /// The number of commands that each client sends at once.
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u64).range(1..=1_024))]
     pipeline: u64,
-    /// How long each command is measured.
+    /// The time to measure each command for, in seconds.
     #[arg(long, default_value_t = 5, conflicts_with = "requests", value_parser = clap::value_parser!(u64).range(1..=3_600))]
     seconds: u64,
-    /// How often each command is sent, in place of for how long.
+    /// Send each command this many times, instead of for a fixed time.
     #[arg(long, value_parser = clap::value_parser!(u64).range(1..=1_000_000_000))]
     requests: Option<u64>,
-    /// Ask for each answer within so long (`DOT.WITH TIMEOUT`), and count those that come later.
+    /// Set this timeout on each request (`DOT.WITH TIMEOUT`), and count the replies that arrive later.
     #[arg(long, value_name = "MS", value_parser = clap::value_parser!(u64).range(1..=600_000))]
     timeout_ms: Option<u64>,
-    /// How large a value is.
+    /// The size of each value.
     #[arg(long, default_value_t = 16, value_name = "BYTES", value_parser = clap::value_parser!(u64).range(0..=crate::config::MAX_VALUE_BYTES))]
     value_bytes: u64,
-    /// How many keys, taken at random.
+    /// The number of keys to choose from at random.
     #[arg(long, default_value_t = 10_000, value_parser = clap::value_parser!(u64).range(1..=1_000_000))]
     keys: u64,
-    /// Leave the keys there, in place of removing them at the end.
+    /// Keep the keys instead of removing them at the end.
     #[arg(long)]
     keep: bool,
-    /// Print lines whose cells are separated by tabs.
+    /// Print tab-separated values.
     #[arg(long)]
     tsv: bool,
     #[command(flatten)]
@@ -93,7 +93,7 @@ impl Measured {
         self.to_possible_value().map(|value| value.get_name().to_owned()).unwrap_or_default()
     }
 
-    /// What the keys it works on are called; nothing if it has none.
+    /// Returns the key family that the command uses, if it takes a key.
     fn family(self) -> Option<&'static str> {
         match self {
             Measured::Ping => None,
@@ -131,22 +131,22 @@ fn key(family: &str, number: u64) -> String {
     format!("{PREFIX}:{family}:{number}")
 }
 
-/// What came of one command.
+/// The results for one command.
 struct Outcome {
     micros: RefCell<Histogram<u64>>,
     errors: Cell<u64>,
     first_error: RefCell<Option<String>>,
-    /// Answers that are no errors, and came later than was asked for.
+    /// Successful replies that arrived after `--timeout-ms`.
     late: Cell<u64>,
     within: Duration,
-    /// Still to be sent, if they are counted.
+    /// The number of requests left to send, with `--requests`.
     left: Cell<u64>,
     ends: Instant,
     bar: ProgressBar,
 }
 
 impl Outcome {
-    /// How many of these may be sent now.
+    /// Claims up to `wanted` requests and returns how many may be sent.
     fn take(&self, wanted: u64) -> u64 {
         let taken = if Instant::now() < self.ends { wanted.min(self.left.get()) } else { 0 };
         self.left.set(self.left.get() - taken);
@@ -164,20 +164,21 @@ impl Outcome {
     }
 }
 
-/// Measures, and prints what it was.
+/// Runs the benchmark and prints the results.
 ///
 /// # Errors
 /// [`Error::Unreachable`], [`Error::Answer`]; [`Error::NotWell`] if commands were refused.
 pub fn bench(options: &BenchOptions) -> Result<(), Error> {
     if options.pipeline * options.value_bytes > PIPELINE_BYTES {
         return Err(Error::NotWell(format!(
-            "{} commands of {} bytes at once are more than {PIPELINE_BYTES} bytes: choose a smaller --pipeline or --value-bytes",
+            "a pipeline of {} commands of {} bytes is more than {PIPELINE_BYTES} bytes: choose a smaller --pipeline \
+             or --value-bytes",
             options.pipeline, options.value_bytes
         )));
     }
     let address = options.server.address()?;
     let mut client = Client::connect(&address)?;
-    // Who is turned away, or lacks a password, hears so at once; who may not ask this may measure all the same.
+    // Fail early on a rejected connection or a missing password. A user who may not run PING can still measure.
     let ping = words([&b"PING"[..]]);
     if let [OwnedFrame::Error(why)] = &client.ask_each(std::slice::from_ref(&ping))?[..]
         && !why.starts_with("NOPERM ")
@@ -193,7 +194,7 @@ pub fn bench(options: &BenchOptions) -> Result<(), Error> {
         let mut connection = Connection::to(&address).await?;
         let mut written = false;
         for command in &options.commands {
-            // A read of a key that is not there would tell nothing of reads.
+            // Reads of missing keys would not be representative.
             if *command == Measured::Get && !written {
                 connection.fill(options).await?;
             }
@@ -217,7 +218,7 @@ pub fn bench(options: &BenchOptions) -> Result<(), Error> {
     }
     measured?;
     match refused {
-        Some((command, why)) => Err(Error::NotWell(format!("{command} was refused, the first time with: {why}"))),
+        Some((command, why)) => Err(Error::NotWell(format!("{command} failed; the first error was: {why}"))),
         None => Ok(()),
     }
 }
@@ -240,7 +241,7 @@ fn row(command: Measured, outcome: &Outcome, took: Duration) -> [String; 9] {
 }
 
 async fn measure(command: Measured, options: &BenchOptions, address: &Address) -> Result<Rc<Outcome>, Error> {
-    // Everybody is connected before the first begins.
+    // Connect all clients before any starts.
     let mut connections = Vec::new();
     for _ in 0..options.clients {
         connections.push(Connection::to(address).await?);
@@ -248,7 +249,7 @@ async fn measure(command: Measured, options: &BenchOptions, address: &Address) -
     let length = options.requests.unwrap_or(options.seconds * 1_000);
     let unit = if options.requests.is_some() { "{pos}/{len} requests" } else { "{elapsed}" };
     let micros = Histogram::new_with_bounds(1, LONGEST_MICROS, 3);
-    let micros = micros.map_err(|why| Error::NotWell(format!("times cannot be counted: {why}")))?;
+    let micros = micros.map_err(|why| Error::NotWell(format!("cannot create the latency histogram: {why}")))?;
     let began = Instant::now();
     let outcome = Rc::new(Outcome {
         micros: RefCell::new(micros),
@@ -265,7 +266,7 @@ async fn measure(command: Measured, options: &BenchOptions, address: &Address) -
         clients.spawn_local(run(command, options.clone(), connection, Rc::clone(&outcome)));
     }
     while let Some(ended) = clients.join_next().await {
-        ended.unwrap_or_else(|why| Err(Error::NotWell(format!("a client has failed: {why}"))))?;
+        ended.unwrap_or_else(|why| Err(Error::NotWell(format!("a client failed: {why}"))))?;
     }
     outcome.bar.finish_and_clear();
     Ok(outcome)
@@ -318,7 +319,7 @@ impl Connection {
         Ok(connection)
     }
 
-    /// Sends so many commands, and hands over each answer as it comes.
+    /// Sends `count` encoded commands, and passes each reply to `note` as it arrives.
     async fn send(&mut self, commands: &[u8], count: u64, mut note: impl FnMut(&OwnedFrame)) -> Result<(), Error> {
         let address = self.address.clone();
         let failed = |why| Error::Unreachable(address.clone(), why);
@@ -335,7 +336,7 @@ impl Connection {
                     continue;
                 }
                 Ok(None) => {}
-                Err(why) => return Err(failed(std::io::Error::other(format!("what it says is no RESP ({why})")))),
+                Err(why) => return Err(failed(std::io::Error::other(format!("its reply is not valid RESP ({why})")))),
             }
             self.unread.drain(..done);
             done = 0;
@@ -363,12 +364,12 @@ impl Connection {
         refused.map_or(Ok(()), |why| Err(Error::Answer { address: self.address.clone(), command, why }))
     }
 
-    /// Makes every key that GET may ask for.
+    /// Writes every key that GET may read.
     async fn fill(&mut self, options: &BenchOptions) -> Result<(), Error> {
         let value = vec![b'x'; options.value_bytes as usize];
         let at_once = (PIPELINE_BYTES / options.value_bytes.max(1)).clamp(1, PAGE_KEYS);
         let set = |number| words([b"SET", key("string", number).as_bytes(), &value]);
-        self.pages(options.keys, at_once, "keys are written", set).await
+        self.pages(options.keys, at_once, "keys written", set).await
     }
 
     /// Removes every key of every family that was measured.
@@ -378,7 +379,7 @@ impl Connection {
         families.dedup();
         for family in families {
             let unlink = |number| words([b"UNLINK", key(family, number).as_bytes()]);
-            self.pages(options.keys, PAGE_KEYS, "keys are removed", unlink).await?;
+            self.pages(options.keys, PAGE_KEYS, "keys removed", unlink).await?;
         }
         Ok(())
     }

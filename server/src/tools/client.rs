@@ -1,4 +1,4 @@
-//! A client that waits for its answers.
+//! A blocking RESP client for the tools.
 
 use std::io::{ErrorKind, Read, Write};
 use std::net::{TcpStream, ToSocketAddrs as _};
@@ -16,20 +16,20 @@ use crate::error::Error;
 use crate::net::address::with_host;
 use crate::tools::tls::Trust;
 
-/// How long a server may take for one answer.
+/// The default timeout for one reply.
 const PATIENCE: Duration = Duration::from_secs(60);
-/// The greatest answer that is taken.
+/// The maximum size of a reply.
 const ANSWER_BYTES: usize = 512 * 1024 * 1024;
 
 /// A command and its arguments.
 pub(super) type Words = Vec<Vec<u8>>;
 
-/// A command of these words.
+/// Builds a command from its name and arguments.
 pub(super) fn words<'w>(words: impl IntoIterator<Item = &'w [u8]>) -> Words {
     words.into_iter().map(<[u8]>::to_vec).collect()
 }
 
-/// A command as it goes over the wire, and into a backup.
+/// Encodes a command as RESP, for the wire or a backup.
 pub(super) fn encode(command: &Words, out: &mut Vec<u8>) {
     // Writing into memory does not fail.
     let _ = write!(out, "*{}\r\n", command.len());
@@ -40,7 +40,8 @@ pub(super) fn encode(command: &Words, out: &mut Vec<u8>) {
     }
 }
 
-/// `HOST:PORT`, a port on this machine, or `redis://[[user]:password@]host[:port][/database]`; `rediss://` by TLS.
+/// A server address: `HOST:PORT`, a local port, or `redis://[[user]:password@]host[:port][/database]`. The scheme
+/// `rediss://` selects TLS.
 ///
 /// ```
 /// use server::tools::Address;
@@ -54,11 +55,11 @@ pub struct Address {
     host: String,
     port: u16,
     user: Option<String>,
-    /// What it asks for.
+    /// The password to authenticate with.
     pub password: Option<String>,
-    /// Which of a Redis' databases: here there is one, number 0.
+    /// The Redis database number. Dotted has only database 0.
     pub(super) database: u32,
-    /// It is spoken to by TLS, and this one is believed.
+    /// The TLS settings, or `None` for plain TCP.
     trust: Option<Trust>,
 }
 
@@ -73,7 +74,7 @@ impl FromStr for Address {
         let (rest, database) = rest.split_once('/').unwrap_or((rest, ""));
         let database = match database {
             "" => 0,
-            number => number.parse().map_err(|_| format!("{number} is no number of a database"))?,
+            number => number.parse().map_err(|_| format!("{number} is not a database number"))?,
         };
         let (login, place) = rest.rsplit_once('@').map_or((None, rest), |(login, place)| (Some(login), place));
         let decoded = |part: &str| percent_encoding::percent_decode_str(part).decode_utf8_lossy().into_owned();
@@ -83,12 +84,12 @@ impl FromStr for Address {
         };
         let place = &*with_host(place);
         let (host, port) = match place.rsplit_once(':').filter(|_| !place.ends_with(']')) {
-            Some((host, port)) => (host, port.parse().map_err(|_| format!("{port} is no port"))?),
+            Some((host, port)) => (host, port.parse().map_err(|_| format!("{port} is not a valid port"))?),
             None => (place, 6379),
         };
         let host = host.strip_prefix('[').and_then(|host| host.strip_suffix(']')).unwrap_or(host);
         if host.is_empty() {
-            return Err(format!("{text} names no host: HOST:PORT, or redis[s]://[[user]:password@]host[:port]"));
+            return Err(format!("{text} has no host: use HOST:PORT, or redis[s]://[[user]:password@]host[:port]"));
         }
         Ok(Self { host: host.to_owned(), port, user, password, database, trust })
     }
@@ -102,41 +103,41 @@ impl std::fmt::Display for Address {
 }
 
 impl Address {
-    /// Another place, with the same login.
+    /// Returns this address with another host and port, and the same credentials.
     pub(super) fn at(&self, host: &str, port: u16) -> Self {
         let host = host.trim_matches(['[', ']']).to_owned();
         Self { host, port, ..self.clone() }
     }
 
-    /// The same, with these as whom to believe. Whoever says of one that is no TLS whom to believe would else send his
-    /// password in the clear.
+    /// Applies the TLS flags. Fails if they are given for a plain address, as the password would be sent unencrypted.
     pub(super) fn trusting(mut self, trust: &Trust) -> Result<Self, Error> {
         if !self.is_by_tls() && *trust != Trust::default() {
-            let why = "this address is spoken to in the clear, and flags of TLS are given: write rediss://HOST:PORT, or leave them out";
+            let why =
+                "TLS flags were given, but this address does not use TLS: write rediss://HOST:PORT, or omit the flags";
             return Err(Error::Setting(self.to_string(), why.to_owned()));
         }
         self.trust = self.trust.map(|_| trust.clone());
         Ok(self)
     }
 
-    /// Is it spoken to by TLS?
+    /// Returns whether the address uses TLS.
     pub(super) fn is_by_tls(&self) -> bool {
         self.trust.is_some()
     }
 
-    /// What TLS needs to reach it; nothing if it is spoken to in the clear.
+    /// Returns the TLS configuration and server name, or `None` for plain TCP.
     pub(super) fn tls(&self) -> Result<Option<(Arc<ClientConfig>, ServerName<'static>)>, Error> {
         self.trust.as_ref().map(|trust| trust.of_host(&self.host)).transpose()
     }
 
-    /// The command that logs in, if there is a password, or a user who may need none.
+    /// Returns the `AUTH` command, if the address has a user or a password.
     pub(super) fn login(&self) -> Option<Words> {
         let password = self.password.as_deref().or_else(|| self.user.as_ref().map(|_| ""))?.as_bytes();
         let user = self.user.iter().map(String::as_bytes);
         Some(words([&b"AUTH"[..]].into_iter().chain(user).chain([password])))
     }
 
-    /// The same place, of somebody who knows no password.
+    /// Returns this address without credentials.
     pub(super) fn without_login(&self) -> Self {
         Self { user: None, password: None, ..self.clone() }
     }
@@ -147,17 +148,17 @@ impl Address {
     }
 }
 
-/// Does that reach a process of this machine?
+/// Returns whether the address belongs to this machine.
 pub(super) fn is_of_this_machine(address: &Address) -> bool {
     let mut places = address.place().to_socket_addrs().into_iter().flatten();
     // Only an address of this machine can be bound here.
     places.any(|place| place.ip().is_loopback() || std::net::UdpSocket::bind((place.ip(), 0)).is_ok())
 }
 
-/// Which server is spoken to.
+/// The flags that select a node and authenticate to it.
 #[derive(Args, Clone, Debug)]
 pub struct ServerOptions {
-    /// Any node of the cluster, by its client address, or by its port if it runs on this machine; rediss://HOST:PORT by TLS.
+    /// The client address of any node of the cluster. A bare port means this machine. Use rediss://HOST:PORT for TLS.
     #[arg(
         long,
         default_value = "127.0.0.1:6379",
@@ -166,13 +167,13 @@ pub struct ServerOptions {
         hide_env_values = true
     )]
     pub node: Address,
-    /// Who is asked for: a user of that node [default: the user default].
+    /// The ACL user to authenticate as [default: the user default].
     #[arg(long, value_name = "NAME")]
     pub user: Option<String>,
     /// The user's password.
     #[arg(long, value_name = "PASSWORD", env = "DOTTED_REQUIREPASS", hide_env_values = true)]
     pub password: Option<String>,
-    /// Whom to believe.
+    /// The TLS flags.
     #[command(flatten)]
     pub trust: Trust,
 }
@@ -182,7 +183,7 @@ impl ServerOptions {
         Client::connect(&self.address()?)
     }
 
-    /// Where it is, with user and password, and whom to believe.
+    /// Returns the address with the credentials and TLS flags applied.
     pub(super) fn address(&self) -> Result<Address, Error> {
         let mut address = self.node.clone().trusting(&self.trust)?;
         address.user = address.user.or_else(|| self.user.clone());
@@ -191,7 +192,7 @@ impl ServerOptions {
     }
 }
 
-/// What can be read and written: with TLS, or without.
+/// A plain or TLS stream.
 trait Stream: Read + Write {}
 
 impl<T: Read + Write> Stream for T {}
@@ -201,15 +202,15 @@ pub(super) struct Client {
     stream: Box<dyn Stream>,
     unread: Vec<u8>,
     address: String,
-    /// Does it ask again what may be answered later? For whoever only reads.
+    /// Whether to retry after transient errors. Only safe for idempotent commands.
     is_patient: bool,
 }
 
-/// How often something is tried that fails for the moment, and how long after the first time; then twice as long.
+/// The number of attempts on transient errors, and the first delay, which doubles after each attempt.
 pub(super) const TRIES: u32 = 7;
 pub(super) const TRY_AGAIN_TIME: Duration = Duration::from_millis(100);
 
-/// Does it say that it may do later?
+/// Returns whether the reply is a transient error.
 pub(super) fn is_for_the_moment(answer: &OwnedFrame) -> bool {
     let codes = ["NOQUORUM ", "BUSY ", "TRYAGAIN ", "LOADING "];
     matches!(answer, OwnedFrame::Error(why) if codes.iter().any(|code| why.starts_with(code)))
@@ -220,7 +221,7 @@ impl Client {
         Self::connect_with(address, PATIENCE)
     }
 
-    /// One that waits so long for its server, and for each answer.
+    /// Connects with this timeout for the connection and for each reply.
     pub(super) fn connect_with(address: &Address, patience: Duration) -> Result<Self, Error> {
         let failed = |why| Error::Unreachable(address.to_string(), why);
         let mut met = Err(ErrorKind::NotFound.into());
@@ -252,10 +253,10 @@ impl Client {
     }
 
     fn unreachable(&self, why: std::io::Error) -> Error {
-        // So the system says that the time is up.
+        // A socket timeout is reported as `WouldBlock`.
         let is_late = why.kind() == ErrorKind::WouldBlock;
         let why = if is_late {
-            std::io::Error::new(ErrorKind::TimedOut, "it takes connections, and says nothing")
+            std::io::Error::new(ErrorKind::TimedOut, "it accepted the connection but did not reply")
         } else {
             why
         };
@@ -267,12 +268,12 @@ impl Client {
         Error::Answer { address: self.address.clone(), command, why: why.to_owned() }
     }
 
-    /// From now on it asks again what may be answered later: nothing that changes anything is asked.
+    /// Enables retries after transient errors. The caller must send only reads from then on.
     pub(super) fn be_patient(&mut self) {
         self.is_patient = true;
     }
 
-    /// The answers to commands that are sent together; an error among them is an error.
+    /// Pipelines the commands and returns their replies. Fails if any reply is an error.
     pub(super) fn ask(&mut self, commands: &[Words]) -> Result<Vec<OwnedFrame>, Error> {
         let answers = self.ask_each(commands)?;
         let refused = commands.iter().zip(&answers).find_map(|(command, answer)| match answer {
@@ -282,7 +283,7 @@ impl Client {
         refused.map_or(Ok(answers), Err)
     }
 
-    /// The same, with the errors among them.
+    /// Pipelines the commands and returns their replies, including error replies.
     pub(super) fn ask_each(&mut self, commands: &[Words]) -> Result<Vec<OwnedFrame>, Error> {
         let mut answers = self.ask_once(commands)?;
         let mut pause = TRY_AGAIN_TIME;
@@ -310,7 +311,7 @@ impl Client {
         for command in commands {
             match self.read(&command[0]) {
                 Ok(answer) => answers.push(answer),
-                // Who is turned away is told why once, however much he has asked.
+                // A rejected connection gets one error reply, however many commands it sent.
                 Err(why) => {
                     let is_late = matches!(&why, Error::Unreachable(_, why) if why.kind() == ErrorKind::TimedOut);
                     return Err(match (&answers[..], sent) {
@@ -324,7 +325,7 @@ impl Client {
         Ok(answers)
     }
 
-    /// The answer to one command.
+    /// Sends one command and returns its reply.
     pub(super) fn call(&mut self, command: &Words) -> Result<OwnedFrame, Error> {
         let mut answers = self.ask(std::slice::from_ref(command))?;
         answers.pop().ok_or_else(|| self.refused(&command[0], "nothing"))
@@ -354,7 +355,7 @@ impl Client {
             .and_then(|it| if let OwnedFrame::Error(why) = it { Some(why) } else { None }))
     }
 
-    /// The same of one that may be carried out twice: it is asked again if it may be answered later.
+    /// Sends one idempotent command, retrying after transient errors.
     pub(super) fn call_again(&mut self, command: &Words) -> Result<OwnedFrame, Error> {
         let was_patient = std::mem::replace(&mut self.is_patient, true);
         let answer = self.call(command);
@@ -370,8 +371,8 @@ impl Client {
                     return Ok(frame);
                 }
                 Ok(None) if self.unread.len() < ANSWER_BYTES => {}
-                Ok(None) => return Err(self.refused(command, "an answer that is too long")),
-                Err(why) => return Err(self.refused(command, &format!("what is no RESP ({why})"))),
+                Ok(None) => return Err(self.refused(command, "a reply that is too long")),
+                Err(why) => return Err(self.refused(command, &format!("invalid RESP ({why})"))),
             }
             let mut chunk = [0; 64 * 1024];
             match self.stream.read(&mut chunk) {
@@ -383,7 +384,7 @@ impl Client {
     }
 }
 
-/// The bytes of an answer that is a text.
+/// Returns the bytes of a string reply.
 pub(super) fn bytes(frame: &OwnedFrame) -> &[u8] {
     match frame {
         OwnedFrame::BulkString(bytes) | OwnedFrame::SimpleString(bytes) => bytes,
@@ -391,7 +392,7 @@ pub(super) fn bytes(frame: &OwnedFrame) -> &[u8] {
     }
 }
 
-/// The text of an answer.
+/// Returns a string or integer reply as text.
 pub(super) fn text(frame: &OwnedFrame) -> String {
     match frame {
         OwnedFrame::Integer(number) => number.to_string(),
@@ -399,7 +400,7 @@ pub(super) fn text(frame: &OwnedFrame) -> String {
     }
 }
 
-/// The number of an answer.
+/// Returns the value of an integer reply, or 0.
 pub(super) fn number(frame: &OwnedFrame) -> i64 {
     match frame {
         OwnedFrame::Integer(number) => *number,
@@ -407,7 +408,7 @@ pub(super) fn number(frame: &OwnedFrame) -> i64 {
     }
 }
 
-/// The items of an answer that is a list.
+/// Returns the items of an array reply.
 pub(super) fn items(frame: &OwnedFrame) -> &[OwnedFrame] {
     match frame {
         OwnedFrame::Array(items) => items,
@@ -415,7 +416,7 @@ pub(super) fn items(frame: &OwnedFrame) -> &[OwnedFrame] {
     }
 }
 
-/// What follows a name in a list of names and values.
+/// Looks up a name in a flat array of names and values.
 pub(super) fn named<'f>(frame: &'f OwnedFrame, name: &str) -> Option<&'f OwnedFrame> {
     items(frame).chunks_exact(2).find(|pair| bytes(&pair[0]) == name.as_bytes()).map(|pair| &pair[1])
 }
@@ -452,7 +453,7 @@ mod tests {
         let secret: Address = "rediss://host:6390".parse().unwrap();
         assert_eq!((secret.to_string().as_str(), secret.trust.is_some()), ("host:6390", true));
         assert!(!plain.is_by_tls() && !plain.trusting(&Trust::default()).unwrap().is_by_tls());
-        assert!(secret.tls().is_err(), "somebody must vouch for it");
+        assert!(secret.tls().is_err(), "TLS needs a CA");
         for wrong in ["", ":7001", "host:port", "rediss://", "redis://host/x", "host:70000"] {
             assert!(wrong.parse::<Address>().is_err(), "{wrong}");
         }

@@ -1,4 +1,4 @@
-//! A cluster as the tools see it: its members, and where each takes clients.
+//! Discovers the members of a cluster and their client addresses.
 
 use redis_protocol::resp2::types::OwnedFrame;
 
@@ -9,13 +9,13 @@ use crate::tools::client::{Address, Client, ServerOptions, items, named, number,
 #[derive(Clone, Debug)]
 pub(super) struct Member {
     pub(super) name: String,
-    /// Where it takes clients, if it is known.
+    /// The client address, if it is known.
     pub(super) address: Option<Address>,
     pub(super) answers: bool,
     pub(super) is_asked: bool,
 }
 
-/// The members as one of them sees them, by name.
+/// Returns the members in one node's view, sorted by name.
 pub(super) fn members(client: &mut Client, asked: &ServerOptions) -> Result<Vec<Member>, Error> {
     let layout = client.call(&words([&b"DOT.LAYOUT"[..], b"SHOW"]))?;
     let lines = text(&client.call(&words([&b"CLUSTER"[..], b"NODES"]))?);
@@ -35,7 +35,7 @@ fn member(node: &OwnedFrame, lines: &str, asked: &Address) -> Member {
     let is_asked = flags.split(',').any(|flag| flag == "myself");
     let address = match place.rsplit_once(':') {
         _ if is_asked => Some(asked.clone()),
-        // It listens at every address of its machine, and nobody knows which one reaches it.
+        // The member listens on a wildcard address, so its host is unknown.
         Some(("", _)) | None => None,
         Some((host, port)) => port.parse().ok().map(|port| asked.at(host, port)),
     };
@@ -48,7 +48,7 @@ pub(super) fn nodes(layout: &OwnedFrame) -> &[OwnedFrame] {
     named(layout, "nodes").map_or(&[], items)
 }
 
-/// What an answer says under a name, as text.
+/// Returns a named field of a reply as text.
 pub(super) fn field(of: &OwnedFrame, name: &str) -> String {
     named(of, name).map(text).unwrap_or_default()
 }

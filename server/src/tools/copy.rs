@@ -1,4 +1,5 @@
-//! Keys of a running server as commands that make them, for [another server](super::import) or [a file](super::backup).
+//! Reads the keys of a running server as commands that recreate them, for [another server](super::import) or [a
+//! file](super::backup).
 //!
 //! The server keeps serving meanwhile, so a copy is not a snapshot: a write made during it may be included or not.
 
@@ -18,31 +19,31 @@ use crate::error::Error;
 use crate::tools::client::{Client, Words, bytes, items, number, words};
 use crate::tools::progress::bar;
 
-/// How many keys are looked at together.
+/// The number of keys read per batch.
 const PAGE_KEYS: usize = 64;
-/// How much is sent before the answers are waited for.
+/// The number of bytes sent before waiting for replies.
 pub(super) const SEND_BYTES: usize = 1024 * 1024;
-/// About how long one command is at most that brings a part of a key.
+/// The approximate maximum size of a command that carries part of a key.
 const PART_BYTES: usize = 4 * 1024 * 1024;
 pub(super) const KEYS_DONE: &str = "{pos}/{len} keys, {per_sec}, {eta} left";
-/// The set of keys of which only a part has come yet: whoever begins anew after something went wrong replaces them.
+/// The set of partly copied keys. An import that is rerun after a failure replaces them.
 const UNFINISHED: &[u8] = b"dotted-import:unfinished";
 
-/// How much of a key's name is shown.
+/// The maximum displayed length of a key.
 const SHOWN_CHARACTERS: usize = 64;
 
 fn shown(key: &[u8]) -> String {
     String::from_utf8_lossy(key).chars().take(SHOWN_CHARACTERS).collect()
 }
 
-/// The key that a command makes, or a part of.
+/// Returns the key that a command writes.
 pub(super) fn key_of(command: &Words) -> &[u8] {
-    // It stands behind the word CREATE there.
+    // In XGROUP the key follows the subcommand.
     let at = if command[0] == b"XGROUP" { 2 } else { 1 };
     command.get(at).map_or(&[], Vec::as_slice)
 }
 
-/// What came of copying.
+/// The result of a copy.
 #[derive(Default)]
 pub(super) struct Outcome {
     pub(super) copied: u64,
@@ -54,29 +55,29 @@ impl Outcome {
     pub(super) fn tell(&self, what: &str) {
         let mut said = format!("{} keys {what}", self.copied);
         if self.there_already > 0 {
-            said += &format!("; {} were there already and were left (--replace)", self.there_already);
+            said += &format!("; {} already existed and were skipped (--replace overwrites them)", self.there_already);
         }
-        // Nobody may be reading.
+        // Standard output may be closed.
         let _ = writeln!(std::io::stdout(), "{said}");
     }
 }
 
-/// Where commands go that make keys.
+/// The destination of a copy.
 pub(super) trait Sink {
-    /// Says which of these keys are to come: perhaps some are there, and stay.
+    /// Returns, for each key, whether to copy it. A key that already exists may be skipped.
     fn begin(&mut self, keys: &[&[u8]]) -> Result<Vec<bool>, Error>;
 
     fn put(&mut self, command: Words) -> Result<(), Error>;
 
-    /// A command that makes no key: a library of functions, or the settings of a bucket.
+    /// Writes a command that has no key: a function library, or the settings of a bucket.
     fn decide(&mut self, command: Words) -> Result<(), Error>;
 
-    /// Does it keep this key for its own use? Then the source's key of that name is not copied.
+    /// Returns whether the sink uses this key itself, in which case the source's key of that name is not copied.
     fn reserves(&self, _key: &[u8]) -> bool {
         false
     }
 
-    /// A key begins, or ends, that comes in several commands.
+    /// Marks the start or the end of a key that takes several commands.
     fn note_parts(&mut self, _key: &[u8], _begins: bool) -> Result<(), Error> {
         Ok(())
     }

@@ -1,4 +1,4 @@
-//! `dotted demo`: three durable nodes on this machine, and how to reach them.
+//! `dotted demo`: runs three durable nodes on this machine and prints how to use them.
 
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
@@ -14,21 +14,21 @@ use crate::error::Error;
 const NAMES: [&str; 3] = ["a", "b", "c"];
 /// The distance of the HTTP port from the client port.
 const HTTP_PORT_OFFSET: u16 = 1_000;
-/// How long the nodes may take to find each other.
+/// The time allowed for the nodes to form a cluster.
 const START_TIME: Duration = Duration::from_secs(30);
 
 /// The flags of `dotted demo`.
 #[derive(Args, Clone, Debug)]
 pub struct DemoOptions {
-    /// Where the nodes keep their data, each in a folder of its own.
+    /// The data directory. Each node uses a subdirectory.
     #[arg(long, default_value = "dotted-demo", value_name = "DIR")]
     pub data: PathBuf,
-    /// The client port of node a; b and c take the next two. HTTP is 1000 higher, peer ports 10000.
+    /// The client port of node a; b and c use the next two. HTTP ports are 1000 higher, and peer ports 10000 higher.
     #[arg(long, default_value_t = 7001, value_parser = clap::value_parser!(u16).range(1..=55_532))]
     pub port: u16,
 }
 
-/// Starts the nodes, tells how to reach them, and stays until one of them ends or this process is stopped.
+/// Starts the nodes, prints their addresses, and restarts any that exits, until this process is stopped.
 ///
 /// # Errors
 /// [`Error::Demo`] if a node does not start.
@@ -39,7 +39,7 @@ pub fn run(options: &DemoOptions) -> Result<(), Error> {
     }
     wait_until_ready(&mut nodes)?;
     let mut out = std::io::stdout();
-    // Nobody may be reading; the nodes run all the same.
+    // The nodes keep running if standard output is closed.
     let _ = writeln!(out, "{}", banner(options));
     if matches!(env!("BUILD_OPT_LEVEL"), "0" | "1") {
         let _ =
@@ -50,7 +50,7 @@ pub fn run(options: &DemoOptions) -> Result<(), Error> {
         std::thread::sleep(Duration::from_millis(200));
         for (name, _, node) in &mut nodes {
             if let Ok(Some(status)) = node.try_wait() {
-                tracing::warn!("node {name} has ended ({status}); starting it again");
+                tracing::warn!("node {name} exited ({status}); restarting it");
                 let index = NAMES.iter().position(|known| known == name).unwrap_or(0);
                 *node = start(options, index, name)?;
             }
@@ -68,7 +68,7 @@ fn start(options: &DemoOptions, index: usize, name: &str) -> Result<Child, Error
     if index > 0 {
         command.args(["--join", &format!("127.0.0.1:{}", options.port + 10_000)]);
     }
-    // A setting of the environment would be the same for all three.
+    // A setting in the environment would apply to all three nodes.
     for (name, _) in std::env::vars_os() {
         if name.as_encoded_bytes().starts_with(ENVIRONMENT.as_bytes()) {
             command.env_remove(name);
@@ -78,8 +78,7 @@ fn start(options: &DemoOptions, index: usize, name: &str) -> Result<Child, Error
     command.stdin(Stdio::piped()).spawn().map_err(failed)
 }
 
-/// Waits until every node sees the others, and has what it is to serve. There may be more nodes by now, which others have
-/// started and which need not run.
+/// Waits until the three nodes see each other and have bootstrapped. Members that the user added need not be running.
 fn wait_until_ready(nodes: &mut [(&str, u16, Child)]) -> Result<(), Error> {
     let deadline = Instant::now() + START_TIME;
     loop {
@@ -102,7 +101,7 @@ fn wait_until_ready(nodes: &mut [(&str, u16, Child)]) -> Result<(), Error> {
             return Ok(());
         }
         if Instant::now() > deadline {
-            return Err(Error::Demo(format!("the nodes have not found each other within {} s", START_TIME.as_secs())));
+            return Err(Error::Demo(format!("the nodes did not form a cluster within {} s", START_TIME.as_secs())));
         }
         std::thread::sleep(Duration::from_millis(50));
     }
@@ -126,12 +125,12 @@ fn banner(options: &DemoOptions) -> String {
     format!(
         "Three nodes are up, with their data in {}:\n\n{}\n\nTry, in another terminal:\n\n  \
          redis-cli -p {a} DOT.FAULT CUT a                      cut node a off from b and c\n  \
-         redis-cli -p {a} DOT.WITH W 1 SET cart milk           write on one side ..\n  \
-         redis-cli -p {b} DOT.WITH W 1 SET cart bread          .. and on the other\n  \
-         redis-cli -p {b} DOT.FAULT HEAL\n  \
-         redis-cli -p {c} DOT.GET cart                         both are there, with the context to replace them\n  \
+         redis-cli -p {a} DOT.WITH W 1 SET cart milk           write on one side of the netsplit\n  \
+         redis-cli -p {b} DOT.WITH W 1 SET cart bread          write on the other side\n  \
+         redis-cli -p {b} DOT.FAULT HEAL                       heal the netsplit\n  \
+         redis-cli -p {c} DOT.GET cart                         show both siblings and their causal context\n  \
          redis-cli -p {c} SUBSCRIBE __dot__:merges             watch merges as they happen\n\n\
-         Ctrl-C stops the nodes; the same command starts them again with their data.",
+         Ctrl-C stops the nodes. Run the same command to restart them with their data.",
         options.data.display(),
         lines.join("\n"),
         a = port(0),

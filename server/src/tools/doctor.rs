@@ -1,4 +1,4 @@
-//! `dotted doctor`: what is wrong, or will be, with a running cluster and with the machine it runs on, and what to do.
+//! `dotted doctor`: checks a running cluster and the local machine for problems, and suggests fixes.
 
 mod machine;
 
@@ -13,15 +13,15 @@ use crate::tools::cluster::{Member, field, members, nodes};
 use crate::tools::layout::is_automatic;
 use crate::tools::table::say;
 
-/// Clocks apart by so much: which of two concurrent values is shown, and when keys end, may surprise.
+/// The clock offset that can noticeably affect which concurrent value is shown, and when keys expire.
 const CLOCK_WARN_MS: f64 = 500.0;
-/// By so much they are wrong.
+/// The clock offset that fails the check.
 const CLOCK_FAIL_MS: f64 = 10_000.0;
-/// How often each is asked for the time.
+/// The number of `TIME` samples per member.
 const CLOCK_LOOKS: usize = 5;
-/// One that takes so long for an answer is as good as gone.
+/// A member that takes this long to reply counts as unreachable.
 const PATIENCE: Duration = Duration::from_secs(10);
-/// What somebody lacks now and then is on its way: it is looked at twice.
+/// The delay before replication lag is sampled again, as missing events may just be in flight.
 const SECOND_LOOK: Duration = Duration::from_secs(1);
 
 /// The flags of `dotted doctor`.
@@ -38,7 +38,7 @@ enum Verdict {
     Fail,
 }
 
-/// What was found, in the order of the checks.
+/// The results, in the order of the checks.
 #[derive(Default)]
 struct Findings(Vec<(Verdict, String)>);
 
@@ -60,7 +60,7 @@ impl Findings {
     }
 }
 
-/// A member that answers, and what it has said.
+/// The data collected from a reachable member.
 struct Seen {
     name: String,
     address: Address,
@@ -82,17 +82,17 @@ impl Seen {
         field(&self.settings, name)
     }
 
-    /// What the others lack of this one and it of them, in events.
+    /// Returns the number of events missing between this member and its peers, in both directions.
     fn lacks(&self) -> i64 {
         let of = |peer: &OwnedFrame, name: &str| named(peer, name).map_or(0, number);
         items(&self.entropy).iter().map(|peer| of(peer, "missing-there") + of(peer, "missing-here")).sum()
     }
 }
 
-/// Looks at everything and says what is wrong; OK, WARN and FAIL, a line each.
+/// Runs all checks and prints one line for each: OK, WARN or FAIL.
 ///
 /// # Errors
-/// [`Error::Unreachable`] and [`Error::Answer`] of the node that is asked; [`Error::NotWell`] if a check has failed.
+/// [`Error::Unreachable`] and [`Error::Answer`] for the node given with `--node`; [`Error::NotWell`] if a check fails.
 pub fn doctor(options: &DoctorOptions) -> Result<(), Error> {
     let mut client = options.server.connect()?;
     let all = members(&mut client, &options.server)?;
@@ -120,46 +120,47 @@ pub fn doctor(options: &DoctorOptions) -> Result<(), Error> {
     }
     if !away.is_empty() {
         say(format_args!(
-            "Run it on the machine of {} as well: disks and limits are seen only there.\n",
+            "Also run dotted doctor on the machine of {}: disks and limits can only be checked locally.\n",
             away.join(", ")
         ));
     }
     let [warned, failed] = [Verdict::Warn, Verdict::Fail].map(|verdict| findings.count(verdict));
     say(format_args!("{} checks, {warned} warnings, {failed} failures\n", findings.0.len()));
-    if failed > 0 { Err(Error::NotWell(format!("{failed} checks have failed: see FAIL above"))) } else { Ok(()) }
+    if failed > 0 { Err(Error::NotWell(format!("{failed} checks failed: see FAIL above"))) } else { Ok(()) }
 }
 
-/// Asks a member all that is to be known of it.
+/// Collects a member's data, and checks its address and clock.
 fn visit(member: &Member, findings: &mut Findings) -> Option<Seen> {
     let name = &member.name;
     let Some(address) = &member.address else {
         findings.warn(format!(
-            "{name} listens at every address of its machine, so that its own is not known here: ask it with --node as well"
+            "{name} listens on a wildcard address, so its host is unknown: check it separately with --node"
         ));
         return None;
     };
     match ask(name, address) {
         Ok(seen) if seen.info("node") != name => {
             findings.fail(format!(
-                "{} answers at {address}, where {name} was: two nodes have been given one address, or {name} has moved and \
-                 the others do not know yet",
+                "{} responds at {address} instead of {name}: two nodes were given the same address, or {name} has \
+                 moved and the others do not know yet",
                 seen.info("node")
             ));
             None
         }
         Ok(seen) => {
             let text = format!(
-                "{name} answers at {address} within {:.2} ms; its clock is {:+.2} ms from this machine's",
+                "{name} responds at {address} in {:.2} ms; its clock is {:+.2} ms from this machine's",
                 seen.answered_ms, seen.ahead_ms
             );
-            // Half of the time the answer took is not known to be the way there or the way back.
+            // The offset is uncertain by half the round-trip time.
             let apart = seen.ahead_ms.abs() - seen.answered_ms / 2.0;
             match apart {
                 _ if apart > CLOCK_FAIL_MS => findings.fail(format!(
-                    "{text}: keys end at the wrong time, and the older of two values may be shown; have its clock kept (NTP)"
+                    "{text}: keys expire at the wrong time, and reads may show the older of two values; synchronize \
+                     the clocks (NTP)"
                 )),
                 _ if apart > CLOCK_WARN_MS => findings.warn(format!(
-                    "{text}: of two concurrent values the older may be shown; have the clocks kept (NTP)"
+                    "{text}: reads may show the older of two concurrent values; synchronize the clocks (NTP)"
                 )),
                 _ => findings.ok(text),
             }
@@ -167,17 +168,18 @@ fn visit(member: &Member, findings: &mut Findings) -> Option<Seen> {
         }
         Err(why) => {
             let cause = std::error::Error::source(&why).map(|cause| format!(" ({cause})")).unwrap_or_default();
-            // What answers a greeting of TLS with something else is no node that has gone.
+            // A non-TLS reply to the handshake means that the node is up but advertises its plain port.
             if address.is_by_tls() && cause.contains("InvalidContentType") {
                 findings.fail(format!(
-                    "{name} speaks no TLS at {address}, which others are told of: start it with --advertise HOST:PORT of --tls-listen"
+                    "{name} does not use TLS at its advertised address {address}: start it with --advertise \
+                     HOST:PORT, using the port of --tls-listen"
                 ));
                 return None;
             }
             findings.fail(format!(
-                "{name} does not answer at {address}{cause}: start it (if it runs at another address, with --join, that it \
-                 finds the others), or, if it is gone for good, put another in its place (dotted replace {name} NEW) or \
-                 remove it (dotted layout stage {name} --remove)"
+                "{name} does not respond at {address}{cause}: start it (with --join if its address has changed); if \
+                 it is permanently lost, replace it (dotted replace {name} NEW) or remove it (dotted layout stage \
+                 {name} --remove)"
             ));
             None
         }
@@ -188,7 +190,7 @@ fn ask(name: &str, address: &Address) -> Result<Seen, Error> {
     let mut client = Client::connect_with(address, PATIENCE)?;
     let now = || SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs_f64() * 1_000.0;
     let (mut answered_ms, mut ahead_ms) = (f64::INFINITY, 0.0);
-    // The shortest way says most about the clock.
+    // The sample with the shortest round trip gives the best estimate of the offset.
     for _ in 0..CLOCK_LOOKS {
         let before_ms = now();
         let time = client.call(&words([&b"TIME"[..]]))?;
@@ -205,7 +207,7 @@ fn ask(name: &str, address: &Address) -> Result<Seen, Error> {
     Ok(Seen { name: name.to_owned(), address: address.clone(), info, settings, entropy, ahead_ms, answered_ms })
 }
 
-/// Does everybody hear everybody?
+/// Checks that every member sees every other as alive.
 fn check_contact(all: &[Member], seen: &[Seen], findings: &mut Findings) {
     let mut deaf = Vec::new();
     for seen in seen {
@@ -213,14 +215,14 @@ fn check_contact(all: &[Member], seen: &[Seen], findings: &mut Findings) {
         let unheard: Vec<&str> =
             all.iter().map(|member| member.name.as_str()).filter(|name| !heard.contains(name)).collect();
         if !unheard.is_empty() {
-            deaf.push(format!("{} does not hear {}", seen.name, unheard.join(", ")));
+            deaf.push(format!("{} cannot reach {}", seen.name, unheard.join(", ")));
         }
     }
     if deaf.is_empty() {
-        findings.ok(format!("all {} members hear each other", all.len()));
+        findings.ok(format!("all {} members can reach each other", all.len()));
     } else {
         findings.fail(format!(
-            "{}: are they running, and does nothing between them close the peer ports (--peer-listen)?",
+            "{}: check that they are running and that no firewall blocks the peer ports (--peer-listen)",
             deaf.join("; ")
         ));
     }
@@ -232,8 +234,10 @@ fn check_versions(seen: &[Seen], findings: &mut Findings) {
     versions.dedup();
     match versions.as_slice() {
         [] => {}
-        [version] => findings.ok(format!("every member that answers is dotted {version}")),
-        several => findings.warn(format!("versions {} run together: bring all to the latest", several.join(", "))),
+        [version] => findings.ok(format!("every reachable member runs dotted {version}")),
+        several => {
+            findings.warn(format!("members run different versions ({}): upgrade all to the latest", several.join(", ")))
+        }
     }
 }
 
@@ -243,13 +247,15 @@ fn check_layout(layout: &OwnedFrame, findings: &mut Findings) {
     let (bearing, idle): (Vec<_>, Vec<_>) = nodes(layout).iter().partition(bears);
     match layouts {
         _ if is_automatic(layout) && !idle.is_empty() => findings.warn(format!(
-            "{0} has not been given its share: that takes most members answering, and of this release; or: dotted join {0} --yes",
+            "{0} has no partitions yet: automatic placement needs a majority of members to be reachable and on this \
+             release; or run: dotted join {0} --yes",
             field(idle[0], "node")
         )),
-        _ if is_automatic(layout) => findings.ok("placement is automatic: every member bears the same"),
+        _ if is_automatic(layout) => findings.ok("placement is automatic: every member gets an equal share"),
         1 => findings.ok("one layout is committed"),
         several => findings.warn(format!(
-            "{several} layouts were committed at once, and a quorum of each is asked: commit once more (dotted layout commit --yes)"
+            "{several} layouts were committed concurrently, so requests need a quorum in each: commit again (dotted \
+             layout commit --yes)"
         )),
     }
     let sum = |name: &str| nodes(layout).iter().filter_map(|node| named(node, name)).map(number).sum::<i64>();
@@ -259,11 +265,11 @@ fn check_layout(layout: &OwnedFrame, findings: &mut Findings) {
         let silent: Vec<String> = nodes(layout).iter().filter(is_silent).map(|node| field(node, "node")).collect();
         findings.warn(match silent.join(", ") {
             nobody if nobody.is_empty() => {
-                format!("{filling} replicas of partitions are being filled: wait before a node is stopped")
+                format!("{filling} partition replicas are bootstrapping: wait before stopping a node")
             }
             names => format!(
-                "{filling} replicas of partitions are being filled, and may wait for {names}: start what does not answer, or \
-                 remove it (dotted layout stage NAME --remove)"
+                "{filling} partition replicas are bootstrapping and may be waiting for {names}: start each \
+                 unreachable member, or remove it (dotted layout stage NAME --remove)"
             ),
         });
     }
@@ -273,38 +279,39 @@ fn check_layout(layout: &OwnedFrame, findings: &mut Findings) {
         findings.warn(format!(
             "each partition has {} of its {replicas} replicas: {}",
             bearing.len(),
-            first.map_or("add nodes".to_owned(), |idle| format!("{idle} bears nothing yet: dotted join {idle}")),
+            first.map_or("add nodes".to_owned(), |idle| format!("{idle} has no partitions yet: dotted join {idle}")),
         ));
     } else if filling == 0 && serving > 0 {
         findings.ok(format!("every partition has its {replicas} replicas"));
     }
 }
 
-/// Does anybody lack something and not get it?
+/// Checks that replication lag is zero or shrinking.
 fn check_entropy(seen: &[Seen], findings: &mut Findings) {
     let lacking: Vec<&Seen> = seen.iter().filter(|seen| seen.lacks() > 0).collect();
     if lacking.is_empty() {
-        return findings.ok("nobody lacks anything");
+        return findings.ok("no member is missing events");
     }
     std::thread::sleep(SECOND_LOOK);
     let mut stuck = Vec::new();
     for before in lacking {
         let later = ask(&before.name, &before.address).map_or(i64::MAX, |later| later.lacks());
         if later >= before.lacks() {
-            stuck.push(format!("between {} and others {} events are missing", before.name, before.lacks()));
+            stuck.push(format!("{} and its peers differ by {} events", before.name, before.lacks()));
         }
     }
     if stuck.is_empty() {
-        findings.ok("what members lack of each other gets less");
+        findings.ok("replication lag is shrinking");
     } else {
         findings.warn(format!(
-            "{}, and no fewer a second later: under load that is so; if not, look for members that do not hear each other",
+            "{}, and the lag did not shrink within a second: this is normal under load; otherwise look for members \
+             that cannot reach each other",
             stuck.join("; ")
         ));
     }
 }
 
-/// Who may ask it?
+/// Checks who can connect to the member's client and peer ports.
 fn check_listeners(seen: &Seen, findings: &mut Findings) {
     let name = &seen.name;
     let is_open = |address: &str| {
@@ -316,39 +323,39 @@ fn check_listeners(seen: &Seen, findings: &mut Findings) {
     open.sort_unstable();
     let asks = asks_for_password(&seen.address);
     match (open.as_slice(), asks, seen.setting("unprotected") == "true") {
-        ([], ..) => findings.ok(format!("{name} takes clients of its own machine only")),
+        ([], ..) => findings.ok(format!("{name} accepts local clients only")),
         (_, false, true) => findings.fail(format!(
-            "{name} takes anybody's commands (--unprotected, no password): set --requirepass, or bind --listen and --http to \
-             an address that only trusted machines reach"
+            "{name} accepts commands from any host (--unprotected, no password): set --requirepass, or bind --listen \
+             and --http to an address that only trusted machines can reach"
         )),
-        (_, false, false) => findings.warn(format!(
-            "{name} is bound to an address of the network but takes clients of its own machine only: set --requirepass"
-        )),
-        (_, true, _) => findings.ok(format!("{name} asks for a password (which travels in the clear, unless clients come by --tls-listen or --https)")),
+        (_, false, false) => findings
+            .warn(format!("{name} listens on a network address but accepts local clients only: set --requirepass")),
+        (_, true, _) => findings
+            .ok(format!("{name} requires a password (sent unencrypted, unless clients use --tls-listen or --https)")),
     }
     let is_anywhere =
         |address: &str| address.parse::<std::net::SocketAddr>().is_ok_and(|address| address.ip().is_unspecified());
     if is_anywhere(seen.info("peer_address")) {
         findings.warn(format!(
-            "{name} tells other nodes to reach it at {}, which is no address: say with --advertise where they reach it",
+            "{name} advertises the wildcard address {} to other nodes: set --advertise",
             seen.info("peer_address")
         ));
     } else if is_open(seen.info("peer_address")) {
         let (place, is_sealed) = (seen.info("peer_address"), !seen.setting("peer-tls-cert").is_empty());
         match (is_sealed, seen.setting("unprotected") == "true") {
-            (true, _) => findings.ok(format!("links of {name} to other nodes are encrypted")),
+            (true, _) => findings.ok(format!("the links from {name} to other nodes are encrypted")),
             (false, true) => findings.warn(format!(
-                "the peer port of {name}, {place}, asks for no certificate: let nobody but the members reach it, or give it \
-                 --peer-tls-cert"
+                "the peer port of {name}, {place}, requires no certificate: make sure that only members can reach it, \
+                 or set --peer-tls-cert"
             )),
             (false, false) => findings.warn(format!(
-                "the peer port of {name}, {place}, takes nodes of its own machine only: others need certificates \
-                 (--peer-tls-cert), or --unprotected where the network is trusted"
+                "the peer port of {name}, {place}, accepts local nodes only: remote nodes need certificates \
+                 (--peer-tls-cert), or --unprotected on a trusted network"
             )),
         }
     }
     if seen.setting("faults") == "true" {
-        findings.warn(format!("{name} lets clients cut its links (--faults): for demonstrations only"));
+        findings.warn(format!("{name} lets clients cut its links (--faults): use this for demos only"));
     }
 }
 
@@ -358,24 +365,27 @@ fn asks_for_password(address: &Address) -> bool {
     matches!(said, Err(Error::Answer { why, .. }) if why.starts_with("NOAUTH"))
 }
 
-/// Can its records be read?
+/// Checks whether the member has found damaged records.
 fn check_damage(seen: &Seen, findings: &mut Findings) {
     if seen.info("damage_met") == "1" {
         findings.fail(format!(
-            "{} has met damaged records, and does not compare what stands beside them: restart it, and they are mended",
+            "{} found damaged records, and anti-entropy skips the records next to them: restart it to repair them",
             seen.name
         ));
     }
 }
 
-/// What does an answered write mean there?
+/// Checks the durability of the member's acknowledged writes.
 fn check_promises(seen: &Seen, findings: &mut Findings) {
     let name = &seen.name;
     match seen.info("durability") {
-        "always" => findings.ok(format!("{name} answers writes when they are on disk")),
-        "in-memory" => findings.warn(format!("{name} keeps nothing on disk: what it holds is gone when it stops (--in-memory)")),
+        "always" => findings.ok(format!("{name} acknowledges writes once they are on disk")),
+        "in-memory" => {
+            findings.warn(format!("{name} keeps nothing on disk: it loses its data when it stops (--in-memory)"))
+        }
         other => findings.warn(format!(
-            "{name} answers writes before they are on disk (--durability {other}): the last ones are lost if the power goes"
+            "{name} acknowledges writes before they are on disk (--durability {other}): a power failure loses the \
+             latest ones"
         )),
     }
 }

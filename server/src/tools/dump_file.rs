@@ -1,5 +1,5 @@
-//! The files of a Redis (RDB, AOF) as a server to import from: a redis-server is started on them, which knows every
-//! version of their formats. The files themselves are not changed.
+//! Imports Redis RDB and AOF files by loading them into a temporary redis-server, which knows every version of their
+//! formats. The original files are not changed.
 
 use std::fs::{File, Permissions};
 use std::io::{ErrorKind, Write as _};
@@ -17,20 +17,20 @@ use crate::tools::progress::bar;
 
 /// The programs that read such files.
 const READERS: [&str; 2] = ["redis-server", "valkey-server"];
-/// Waits for the end of its input, which comes with that of this process.
+/// A watchdog script. Its input closes when this process exits; it then kills the server and removes its directory.
 const KEEPER: &str = r#"trap '' INT HUP TERM; read -r _; kill -9 "$0"; rm -rf "$1""#;
-/// A log is a list of commands, and may be anybody's: none of these is carried out.
+/// Commands disabled in the server, because an untrusted AOF could contain them.
 const BARRED: [&str; 5] = ["MODULE", "CONFIG", "DEBUG", "REPLICAOF", "SLAVEOF"];
-/// How often it is asked whether it has read them.
+/// The interval for polling whether loading has finished.
 const ASK_TIME: Duration = Duration::from_millis(50);
-/// So many of the last lines of its log say why it has not.
+/// The number of log lines quoted when loading fails.
 const LOG_LINES: usize = 3;
 
-/// A server that has read the files; it ends with this value.
+/// A server that has loaded the files. It is killed on drop.
 pub(super) struct Loaded {
     pub(super) address: Address,
     reader: Child,
-    /// Ends the reader, and removes its folder, should this process be killed.
+    /// The watchdog that cleans up if this process is killed.
     keeper: Option<Child>,
     folder: TempDir,
 }
@@ -45,10 +45,10 @@ impl Drop for Loaded {
     }
 }
 
-/// Has a `dump.rdb`, an `appendonly.aof` or an `appendonlydir` read.
+/// Starts a server on a `dump.rdb`, an `appendonly.aof` or an `appendonlydir`, and waits until it has loaded.
 ///
 /// # Errors
-/// [`Error::File`]; [`Error::Setting`] if there is no program to read it, or with what that one says.
+/// [`Error::File`]; [`Error::Setting`] if no server program is installed or it cannot load the files.
 pub(super) fn load(path: &Path, database: u32) -> Result<Loaded, Error> {
     let failed = |why| Error::File(path.to_owned(), why);
     let refused = |why: String| Error::Setting(path.display().to_string(), why);
@@ -64,18 +64,19 @@ pub(super) fn load(path: &Path, database: u32) -> Result<Loaded, Error> {
     };
     let started =
         READERS.into_iter().map(start).find(|it| !matches!(it, Err(why) if why.kind() == ErrorKind::NotFound));
-    let missing = || refused("it is read by redis-server or valkey-server, and neither is installed here".to_owned());
+    let missing =
+        || refused("importing a file needs redis-server or valkey-server, and neither is installed".to_owned());
     let mut loaded = Loaded { address, reader: started.ok_or_else(missing)?.map_err(failed)?, keeper: None, folder };
     let mut keeper = Command::new("sh");
     keeper.args(["-c", KEEPER, &loaded.reader.id().to_string()]).arg(loaded.folder.path());
     loaded.keeper = keeper.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::null()).spawn().ok();
     let barred = BARRED.map(|command| format!("rename-command {command} \"\"\n")).concat();
-    // Not on its command line, where others see the password.
+    // Use standard input, as other users could read the password on the command line.
     if let Some(mut settings) = loaded.reader.stdin.take() {
         writeln!(settings, "bind 127.0.0.1\nport {port}\nrequirepass {password}\nsave \"\"\n{barred}{files}")
             .map_err(failed)?;
     }
-    let bar = bar(1, "the file is being read, {elapsed}");
+    let bar = bar(1, "loading the file, {elapsed}");
     while Client::connect(&loaded.address)
         .and_then(|mut client| client.call(&words([&b"DBSIZE"[..]])))
         .is_err_and(|why| is_early(&why))
@@ -83,7 +84,7 @@ pub(super) fn load(path: &Path, database: u32) -> Result<Loaded, Error> {
         if loaded.reader.try_wait().map_err(failed)?.is_some() {
             let log = std::fs::read_to_string(loaded.folder.path().join("log")).unwrap_or_default();
             let last: Vec<&str> = log.lines().skip(log.lines().count().saturating_sub(LOG_LINES)).collect();
-            return Err(refused(format!("redis-server does not read it: {}", last.join(" / "))));
+            return Err(refused(format!("redis-server cannot load it: {}", last.join(" / "))));
         }
         std::thread::sleep(ASK_TIME);
     }
@@ -91,13 +92,13 @@ pub(super) fn load(path: &Path, database: u32) -> Result<Loaded, Error> {
     Ok(loaded)
 }
 
-/// Does the server not listen yet, or read still?
+/// Returns whether the server is still starting or loading.
 fn is_early(why: &Error) -> bool {
     matches!(why, Error::Unreachable(..)) || matches!(why, Error::Answer { why, .. } if why.starts_with("LOADING "))
 }
 
-/// Puts the files where a server looks for them, and gives its settings for that. A log is copied: a server mends it, and
-/// writes on.
+/// Places the files in the server's directory and returns its settings for them. An AOF is copied, because the server
+/// repairs it and appends to it.
 fn lay_out(path: &Path, folder: &Path) -> std::io::Result<String> {
     if path.extension().is_some_and(|ending| ending == "rdb") {
         std::os::unix::fs::symlink(path.canonicalize()?, folder.join("dump.rdb"))?;
@@ -111,16 +112,17 @@ fn lay_out(path: &Path, folder: &Path) -> std::io::Result<String> {
     std::fs::create_dir(&copies)?;
     let names = std::fs::read_dir(path)?.map(|entry| Ok(entry?.file_name().to_string_lossy().into_owned()));
     let names = names.collect::<std::io::Result<Vec<String>>>()?;
-    let no_log = || std::io::Error::other("there is no .manifest in it: name a dump.rdb, or Redis' appendonlydir");
+    let no_log =
+        || std::io::Error::other("the directory has no .manifest file: give a dump.rdb, or a Redis appendonlydir");
     let log = names.iter().find_map(|name| name.strip_suffix(".manifest")).ok_or_else(no_log)?;
     for name in names.iter().filter(|name| name.starts_with(log)) {
         copy(&path.join(name), &copies.join(name))?;
     }
-    // A server that knows no such folders refuses this, and does not begin with nothing.
+    // A server without multi-part AOF support rejects these settings instead of starting empty.
     Ok(format!("appendonly yes\nappenddirname appendonlydir\nappendfilename {log:?}"))
 }
 
-/// A copy that may be written to, though the file may not.
+/// Copies a file without its permissions, so that the copy is writable.
 fn copy(from: &Path, to: &Path) -> std::io::Result<()> {
     std::io::copy(&mut File::open(from)?, &mut File::create(to)?).map(drop)
 }

@@ -1,4 +1,4 @@
-//! `dotted import`: keys of another server, as commands that make them.
+//! `dotted import`: copies keys from another server or from Redis files.
 
 use std::path::{Path, PathBuf};
 use std::str::FromStr;
@@ -15,39 +15,39 @@ use crate::tools::tls::Trust;
 /// The flags of `dotted import`.
 #[derive(Args, Clone, Debug)]
 pub struct ImportOptions {
-    /// Where the keys are: a Redis, or another Dotted. HOST:PORT, or redis://user:password@host:port; rediss:// by TLS.
-    /// Or its files, which an installed redis-server then reads: a dump.rdb, an appendonly.aof, an appendonlydir.
+    /// The source: a running Redis or Dotted (HOST:PORT, redis://user:password@host:port, or rediss:// for TLS), or a
+    /// dump.rdb, appendonly.aof or appendonlydir. Files need an installed redis-server.
     pub from: Origin,
-    /// Which database of the files.
+    /// The database to import, if the source is a file.
     #[arg(long, default_value_t = 0, value_name = "NUMBER")]
     database: u32,
-    /// The authority that vouches for that server, where it is another than --tls-ca (PEM).
+    /// The CA certificate that verifies the source (PEM) [default: --tls-ca].
     #[arg(long, value_name = "FILE")]
     from_tls_ca: Option<PathBuf>,
-    /// The name in that server's certificate [default: the host in its address].
+    /// The name in the source's certificate [default: the host in its address].
     #[arg(long, value_name = "NAME")]
     from_tls_name: Option<String>,
-    /// The certificate shown to that server, if it asks for one (PEM): a Redis does, unless told otherwise.
+    /// The client certificate to present to the source (PEM). Redis with TLS requires one by default.
     #[arg(long, value_name = "FILE", requires = "from_tls_key")]
     from_tls_cert: Option<PathBuf>,
-    /// Its key (PEM).
+    /// The private key for --from-tls-cert (PEM).
     #[arg(long, value_name = "FILE", requires = "from_tls_cert")]
     from_tls_key: Option<PathBuf>,
     #[command(flatten)]
     to: ServerOptions,
-    /// Only keys that match this pattern.
+    /// Import only keys that match this pattern.
     #[arg(long, value_name = "PATTERN")]
     matching: Option<String>,
-    /// Replace keys that are there already, in place of leaving them.
+    /// Overwrite existing keys instead of skipping them.
     #[arg(long)]
     replace: bool,
-    /// Exit with status 0 even if something was left behind or changed, such as other databases or TTLs of hash fields.
-    /// Each loss is still named.
+    /// Exit with status 0 even if something was skipped or changed, such as other databases or TTLs of hash fields.
+    /// Each loss is still reported.
     #[arg(long)]
     accept_losses: bool,
 }
 
-/// Where keys are imported from.
+/// The source of an import.
 #[derive(Clone, Debug)]
 pub enum Origin {
     /// A running server.
@@ -71,13 +71,13 @@ impl FromStr for Origin {
 /// Copies keys of a server, or of its files, to another.
 ///
 /// # Errors
-/// [`Error::Unreachable`], [`Error::Answer`], [`Error::File`], [`Error::Setting`]; [`Error::NotAllTaken`] once all others are copied;
-/// [`Error::NotWell`] then if something was left behind or changed.
+/// [`Error::Unreachable`], [`Error::Answer`], [`Error::File`], [`Error::Setting`]. After everything else is copied:
+/// [`Error::NotAllTaken`] if keys were rejected, and [`Error::NotWell`] if something was skipped or changed.
 pub fn import(options: &ImportOptions) -> Result<(), Error> {
     match &options.from {
         Origin::Server(address) if options.database == 0 => import_from(address, options),
         Origin::Server(address) => {
-            let why = format!("--database is for files: write /{} behind the address", options.database);
+            let why = format!("--database applies only to files: append /{} to the address", options.database);
             Err(Error::Setting(address.to_string(), why))
         }
         Origin::Files(path) => import_from(&dump_file::load(path, options.database)?.address, options),
@@ -86,7 +86,7 @@ pub fn import(options: &ImportOptions) -> Result<(), Error> {
 
 fn import_from(address: &Address, options: &ImportOptions) -> Result<(), Error> {
     let (ca, name) = (options.from_tls_ca.clone(), options.from_tls_name.clone());
-    // What is said of the other end holds for this one too, if it is by TLS.
+    // The target's TLS flags are the defaults for a source that uses TLS.
     let shared = if address.is_by_tls() { options.to.trust.clone() } else { Trust::default() };
     let (own_certificate, own_key) = match &options.from_tls_cert {
         Some(certificate) => (Some(certificate.clone()), options.from_tls_key.clone()),
@@ -101,7 +101,7 @@ fn import_from(address: &Address, options: &ImportOptions) -> Result<(), Error> 
         && origin == cluster_of(&mut client)
         && (is_member(&mut from, &mut client) || is_member(&mut client, &mut from))
     {
-        let why = "it is of the cluster the keys are to go to, and has them already".to_owned();
+        let why = "the source is a member of the target cluster, which already has these keys".to_owned();
         return Err(Error::Setting(address.to_string(), why));
     }
     let mut to = ToServer::new(client, if options.replace { Present::Replaced } else { Present::Left });
@@ -116,7 +116,7 @@ fn import_from(address: &Address, options: &ImportOptions) -> Result<(), Error> 
 
 /// Records the databases and the cluster nodes whose keys a copy from this address does not reach.
 pub(super) fn note_other_sources(from: &mut Client, address: &Address, is_file: bool, losses: &mut Losses) {
-    // A user who may not ask is not expected to copy more.
+    // If the user may not run INFO, no loss is reported.
     let keyspace = from.call(&words([&b"INFO"[..], b"keyspace"])).map(|it| text(&it)).unwrap_or_default();
     let databases = keyspace.lines().filter_map(|line| line.strip_prefix("db")?.split_once(':'));
     for (number, _) in databases.filter(|(number, _)| number.parse() != Ok(address.database)) {
@@ -130,14 +130,14 @@ pub(super) fn note_other_sources(from: &mut Client, address: &Address, is_file: 
     }
 }
 
-/// The cluster of Dotted that a server is of, if it is of one, and says so to this user.
+/// Returns the id of the server's Dotted cluster, if it has one and this user may read it.
 fn cluster_of(client: &mut Client) -> Option<String> {
     let info = text(&client.call(&words([&b"INFO"[..], b"dotted"])).ok()?);
     info.lines().find_map(|line| line.strip_prefix("cluster:")).map(|id| id.trim().to_owned())
 }
 
-/// Is one a member by the word of the other? Two halves of a cluster that have removed each other go by one name
-/// still. Who may not ask is taken at his cluster's word.
+/// Returns whether `other` lists `one` as a member. The cluster id is not enough, as two halves that have removed each
+/// other still share it. Returns true if the user may not run the commands.
 fn is_member(one: &mut Client, other: &mut Client) -> bool {
     let id = one.call(&words([&b"CLUSTER"[..], b"MYID"])).map(|id| text(&id));
     let members = other.call(&words([&b"CLUSTER"[..], b"NODES"])).map(|nodes| text(&nodes));
@@ -147,9 +147,9 @@ fn is_member(one: &mut Client, other: &mut Client) -> bool {
     }
 }
 
-/// The other masters of a Redis Cluster that have slots; of Dotted any node has all keys.
+/// Returns the other masters of a Redis Cluster that have slots. Any Dotted node can serve all keys.
 fn other_masters(from: &mut Client, is_dotted: bool) -> Vec<String> {
-    // A server that is no cluster's refuses to say.
+    // A standalone server replies with an error.
     let Ok(OwnedFrame::BulkString(nodes)) = from.call(&words([&b"CLUSTER"[..], b"NODES"])) else { return Vec::new() };
     let nodes = String::from_utf8_lossy(&nodes).into_owned();
     let masters = nodes.lines().filter(|_| !is_dotted).filter_map(|line| {

@@ -1,4 +1,4 @@
-//! `dotted layout`: who holds what - shown, staged, planned, and only then committed.
+//! `dotted layout`: shows partition placement, and stages, plans and commits changes to it.
 
 use std::time::{Duration, Instant};
 
@@ -11,7 +11,7 @@ use crate::tools::cluster::{field, nodes};
 use crate::tools::progress::bar;
 use crate::tools::table::{Table, say};
 
-/// How often it is looked how far a move is.
+/// The interval for polling the progress of a move.
 const LOOK_TIME: Duration = Duration::from_millis(200);
 
 /// The flags of `dotted layout`.
@@ -23,44 +23,44 @@ pub struct LayoutOptions {
 
 #[derive(Subcommand, Clone, Debug)]
 enum LayoutTask {
-    /// Show who holds what, and what is staged.
+    /// Show each member's partitions, and the staged changes.
     Show(ServerOptions),
-    /// Note a change at the node that is asked; nothing happens before it is committed.
+    /// Stage a change on the node given with --node. It has no effect until it is committed.
     #[command(after_help = "Examples:
-  dotted layout stage d --zone attic --capacity 2     d stands in the attic and bears twice as much as one of capacity 1
-  dotted layout stage d --leave                       d hands over what it has and stays a member
-  dotted layout stage d --remove                      d is gone for good: nobody waits for it any more
+  dotted layout stage d --zone attic --capacity 2     put d in zone attic, with twice the share of capacity 1
+  dotted layout stage d --leave                       move all partitions off d, which stays a member
+  dotted layout stage d --remove                      remove d permanently; the cluster stops waiting for it
   dotted layout stage --replicas 5")]
     Stage(StageOptions),
     /// Show what committing the staged changes would do. Changes nothing.
     Plan(ServerOptions),
-    /// Commit exactly the plan that was shown, or plan, show and commit with --yes.
+    /// Commit a plan by its id, or show and commit the current plan with --yes.
     #[command(after_help = "Examples:
-  dotted layout commit 53d449d2faedd88d               if that is still the plan; else an error, and nothing is done
+  dotted layout commit 53d449d2faedd88d               fails and changes nothing if the plan has changed
   dotted layout commit --yes --wait")]
     Commit(CommitOptions),
-    /// Forget what is staged at the node that is asked.
+    /// Discard the changes staged on the node given with --node.
     Revert(ServerOptions),
 }
 
 #[derive(Args, Clone, Debug)]
 struct StageOptions {
-    /// The member, by its name.
+    /// The member's name.
     #[arg(required_unless_present = "replicas")]
     member: Option<String>,
-    /// Where it stands: replicas of a partition are in different zones if there are enough.
+    /// The member's zone. Replicas of a partition go to different zones if there are enough.
     #[arg(long)]
     zone: Option<String>,
-    /// How much it bears, in relation to the others.
+    /// The member's share of the partitions, relative to the other members.
     #[arg(long)]
     capacity: Option<u32>,
-    /// It hands over what it has and stays a member.
+    /// Move all partitions off the member. It stays in the cluster.
     #[arg(long, conflicts_with_all = ["zone", "capacity", "remove"])]
     leave: bool,
-    /// It is gone for good; refused while it answers.
+    /// Remove the member permanently. Rejected while it is reachable.
     #[arg(long, conflicts_with_all = ["zone", "capacity"])]
     remove: bool,
-    /// How many replicas each partition has.
+    /// The number of replicas of each partition.
     #[arg(long, conflicts_with_all = ["member", "zone", "capacity", "leave", "remove"])]
     replicas: Option<u8>,
     #[command(flatten)]
@@ -69,23 +69,23 @@ struct StageOptions {
 
 #[derive(Args, Clone, Debug)]
 struct CommitOptions {
-    /// The plan, as `dotted layout plan` calls it.
+    /// The plan id that `dotted layout plan` printed.
     #[arg(required_unless_present = "yes", conflicts_with = "yes")]
     plan: Option<String>,
-    /// Commit whatever the plan is now; it is shown.
+    /// Show the current plan and commit it.
     #[arg(long)]
     yes: bool,
-    /// Wait until everything is where it should be, and show how far it is.
+    /// Wait until all partitions have moved, and show progress.
     #[arg(long, visible_alias = "watch")]
     wait: bool,
-    /// Wait no longer than this; the cluster goes on.
+    /// Stop waiting after this long. The moves continue.
     #[arg(long, value_name = "SECONDS", requires = "wait")]
     timeout: Option<u64>,
     #[command(flatten)]
     server: ServerOptions,
 }
 
-/// Carries the subcommand out.
+/// Runs a `dotted layout` subcommand.
 ///
 /// # Errors
 /// [`Error::Unreachable`] and [`Error::Answer`]; [`Error::NotWell`] if `--timeout` has passed.
@@ -100,13 +100,13 @@ pub fn layout(options: &LayoutOptions) -> Result<(), Error> {
         LayoutTask::Commit(options) => return commit_one(options),
         LayoutTask::Revert(server) => {
             server.connect()?.call(&words([&b"DOT.LAYOUT"[..], b"REVERT"]))?;
-            say("nothing is staged any more\n");
+            say("staged changes discarded\n");
         }
     }
     Ok(())
 }
 
-/// Has no operator committed a layout yet?
+/// Returns whether placement is still automatic, that is, no operator has committed a layout.
 pub(super) fn is_automatic(layout: &OwnedFrame) -> bool {
     field(layout, "placement").starts_with("automatic")
 }
@@ -116,10 +116,11 @@ fn show(layout: &OwnedFrame) {
     let commits: Vec<String> = committed.iter().map(|layout| field(layout, "commit")).collect();
     let by = if is_automatic(layout) { String::new() } else { format!(" ({})", commits.join(", ")) };
     let (placement, replicas) = (field(layout, "placement"), field(layout, "replicas"));
-    let mut table = Table::new(["NODE", "ANSWERS", "ZONE", "CAPACITY", "OWNS", "SERVES", "FILLS", "GIVES AWAY"]);
+    let mut table =
+        Table::new(["NODE", "ALIVE", "ZONE", "CAPACITY", "OWNS", "SERVING", "BOOTSTRAPPING", "HANDING OFF"]);
     for node in nodes(layout) {
         let answers = named(node, "alive").is_some_and(|alive| number(alive) == 1);
-        // Of several layouts that hold at once, each says something.
+        // Concurrently committed layouts each give a count.
         let owns: Vec<String> = match named(node, "owns") {
             Some(OwnedFrame::Array(each)) => each.iter().map(text).collect(),
             owns => owns.map(text).into_iter().collect(),
@@ -155,50 +156,50 @@ fn stage_one(options: &StageOptions) -> Result<(), Error> {
         (true, _) => change.push("LEAVE".to_owned()),
         (_, true) => change.push("REMOVE".to_owned()),
         _ if role.is_empty() && options.replicas.is_none() => {
-            return Err(Error::NotWell("say what is to change: --zone, --capacity, --leave or --remove".to_owned()));
+            return Err(Error::NotWell("specify a change: --zone, --capacity, --leave or --remove".to_owned()));
         }
         _ => change.extend(role),
     }
     stage(&mut client, &change)?;
     let staged = staged(&mut client)?;
     say(format_args!(
-        "staged at {}: {}\nnothing has changed yet: `dotted layout plan` shows what would\n",
+        "staged at {}: {}\nnothing has changed yet: `dotted layout plan` shows the effect\n",
         options.server.node,
         staged.join("; ")
     ));
     Ok(())
 }
 
-/// The words of a role, as far as it is said.
+/// Returns the `ZONE` and `CAPACITY` arguments for those that are given.
 pub(super) fn role(zone: Option<&str>, capacity: Option<u32>) -> Vec<String> {
     let zone = zone.map(|zone| ["ZONE".to_owned(), zone.to_owned()]);
     let capacity = capacity.map(|capacity| ["CAPACITY".to_owned(), capacity.to_string()]);
     zone.into_iter().chain(capacity).flatten().collect()
 }
 
-/// Notes a change: a member's name and what is to become of it.
+/// Stages one change, given as the arguments of `DOT.LAYOUT STAGE`.
 pub(super) fn stage(client: &mut Client, change: &[String]) -> Result<(), Error> {
     let words = words([&b"DOT.LAYOUT"[..], b"STAGE"].into_iter().chain(change.iter().map(String::as_bytes)));
     client.call(&words).map(drop)
 }
 
-/// What is staged at the node.
+/// Returns the changes staged on the node.
 pub(super) fn staged(client: &mut Client) -> Result<Vec<String>, Error> {
     let shown = client.call(&words([&b"DOT.LAYOUT"[..], b"SHOW"]))?;
     Ok(named(&shown, "staged").map_or(&[][..], items).iter().map(text).collect())
 }
 
-/// Forgets it.
+/// Discards the staged changes.
 pub(super) fn revert(client: &mut Client) -> Result<(), Error> {
     client.call(&words([&b"DOT.LAYOUT"[..], b"REVERT"])).map(drop)
 }
 
-/// What committing would do.
+/// Returns the plan for the staged changes.
 pub(super) fn plan(client: &mut Client) -> Result<OwnedFrame, Error> {
     client.call(&words([&b"DOT.LAYOUT"[..], b"PLAN"]))
 }
 
-/// A plan for people.
+/// Formats a plan for display.
 pub(super) fn described(plan: &OwnedFrame) -> String {
     let mut table = Table::new([
         "NODE",
@@ -206,7 +207,7 @@ pub(super) fn described(plan: &OwnedFrame) -> String {
         "CAPACITY",
         "FAIR SHARE",
         "OWNS NOW",
-        "OWNS THEN",
+        "OWNS AFTER",
         "RECEIVES",
         "GIVES",
         "BYTES IN",
@@ -220,19 +221,19 @@ pub(super) fn described(plan: &OwnedFrame) -> String {
     }
     table.sort_by_column(0);
     let warnings = named(plan, "violations").map_or(&[][..], items);
-    let warnings: String = warnings.iter().map(|what| format!("beware: {}\n", text(what))).collect();
+    let warnings: String = warnings.iter().map(|what| format!("warning: {}\n", text(what))).collect();
     let (id, moves, replicas) = (field(plan, "plan"), field(plan, "moves"), field(plan, "replicas"));
     let bytes = match bytes(plan, "bytes").as_str() {
-        UNKNOWN => "how many bytes is not known".to_owned(),
+        UNKNOWN => "size unknown".to_owned(),
         bytes => bytes.to_owned(),
     };
     format!("plan {id}: {moves} replicas move, {bytes}; {replicas} of each partition\n{table}{warnings}")
 }
 
-/// What stands for bytes of which some node has not said how many they are.
+/// The placeholder for a size that some node has not reported.
 const UNKNOWN: &str = "-";
 
-/// Bytes for people, if they are known.
+/// Formats a size for display.
 fn bytes(of: &OwnedFrame, name: &str) -> String {
     match named(of, name) {
         Some(OwnedFrame::Integer(bytes)) => indicatif::BinaryBytes(bytes.unsigned_abs()).to_string(),
@@ -246,7 +247,7 @@ fn commit_one(options: &CommitOptions) -> Result<(), Error> {
         Some(id) => id.clone(),
         None => {
             if staged(&mut client)?.is_empty() {
-                say("nothing is staged at this node: changes are committed where they were staged\n");
+                say("nothing is staged on this node: commit changes on the node where they were staged\n");
             }
             let plan = plan(&mut client)?;
             say(described(&plan));
@@ -264,13 +265,13 @@ pub(super) fn commit(client: &mut Client, id: &str) -> Result<(), Error> {
     Ok(())
 }
 
-/// Waits until every replica is where it should be.
+/// Waits until all replicas have moved.
 pub(super) fn wait(client: &mut Client, timeout_s: Option<u64>) -> Result<(), Error> {
     let began = Instant::now();
     let mut bar = None;
     loop {
         let layout = client.call(&words([&b"DOT.LAYOUT"[..], b"SHOW"])).map_err(|why| {
-            let next = "the cluster goes on without it; ask another member: dotted layout show --node HOST:PORT";
+            let next = "the moves continue; check them on another member: dotted layout show --node HOST:PORT";
             Error::NotWell(format!("{why}; {next}"))
         })?;
         let sum = |name: &str| nodes(&layout).iter().filter_map(|node| named(node, name)).map(number).sum::<i64>();
@@ -284,17 +285,18 @@ pub(super) fn wait(client: &mut Client, timeout_s: Option<u64>) -> Result<(), Er
             .filter(|node| named(node, "alive").is_some_and(|alive| number(alive) == 0))
             .map(|node| field(node, "node"))
             .collect();
-        let silent = if silent.is_empty() { String::new() } else { format!("; no answer from {}", silent.join(", ")) };
-        bar.set_message(format!("{filling} are filled, {giving_away} given away{silent}"));
+        let silent = if silent.is_empty() { String::new() } else { format!("; unreachable: {}", silent.join(", ")) };
+        bar.set_message(format!("{filling} bootstrapping, {giving_away} handing off{silent}"));
         if left == 0 {
             bar.finish_and_clear();
-            say(format_args!("everything is where it should be, after {:.1} s\n", began.elapsed().as_secs_f64()));
+            say(format_args!("all partitions are in place after {:.1} s\n", began.elapsed().as_secs_f64()));
             return Ok(());
         }
         if timeout_s.is_some_and(|seconds| began.elapsed() >= Duration::from_secs(seconds)) {
             bar.finish_and_clear();
             return Err(Error::NotWell(format!(
-                "after {} s {filling} replicas are still being filled and {giving_away} given away{silent}; the cluster goes on",
+                "timed out after {} s with {filling} replicas bootstrapping and {giving_away} handing off{silent}; \
+                 the moves continue",
                 began.elapsed().as_secs()
             )));
         }

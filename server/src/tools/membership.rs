@@ -1,7 +1,6 @@
-//! `dotted join`, `leave` and `replace`: what operators do with one member, as one layout that is planned, shown and
-//! committed.
+//! `dotted join`, `leave` and `replace`: each stages, plans, shows and commits one membership change.
 //!
-//! A node comes into a cluster by itself, with `dotted serve --join`; what it bears there is decided here.
+//! A node enters the cluster with `dotted serve --join`. These tools set its share of the partitions.
 
 use clap::Args;
 
@@ -11,16 +10,16 @@ use crate::tools::cluster::{Member, field, members, nodes};
 use crate::tools::layout::{commit, described, is_automatic, plan, revert, role, stage, staged, wait};
 use crate::tools::table::say;
 
-/// What is done with the plan.
+/// The flags that control committing and waiting.
 #[derive(Args, Clone, Debug)]
 struct Agreement {
-    /// Commit the plan that is shown, and wait until everything has moved.
+    /// Commit the plan, and wait until all partitions have moved.
     #[arg(long)]
     yes: bool,
-    /// Do not wait.
+    /// Return after the commit, without waiting for the moves.
     #[arg(long, requires = "yes")]
     no_wait: bool,
-    /// Wait no longer than this; the cluster goes on.
+    /// Stop waiting after this long. The moves continue.
     #[arg(long, value_name = "SECONDS", requires = "yes")]
     timeout: Option<u64>,
 }
@@ -28,12 +27,12 @@ struct Agreement {
 /// The flags of `dotted join`.
 #[derive(Args, Clone, Debug)]
 pub struct JoinOptions {
-    /// The member, by its name: a node that runs with `dotted serve --join`.
+    /// The name of a member that was started with `dotted serve --join`.
     member: String,
-    /// Where it stands: replicas of a partition are in different zones if there are enough.
+    /// The member's zone. Replicas of a partition go to different zones if there are enough.
     #[arg(long)]
     zone: Option<String>,
-    /// How much it bears, in relation to the others.
+    /// The member's share of the partitions, relative to the other members.
     #[arg(long)]
     capacity: Option<u32>,
     #[command(flatten)]
@@ -45,7 +44,7 @@ pub struct JoinOptions {
 /// The flags of `dotted leave`.
 #[derive(Args, Clone, Debug)]
 pub struct LeaveOptions {
-    /// The member, by its name.
+    /// The member's name.
     member: String,
     #[command(flatten)]
     agreement: Agreement,
@@ -56,9 +55,9 @@ pub struct LeaveOptions {
 /// The flags of `dotted replace`.
 #[derive(Args, Clone, Debug)]
 pub struct ReplaceOptions {
-    /// The member that goes. If it does not answer it is removed for good.
+    /// The member to replace. If it is unreachable, it is removed permanently.
     old: String,
-    /// The member that takes its place: a node that runs with `dotted serve --join`.
+    /// The replacement: a member that was started with `dotted serve --join`.
     new: String,
     #[command(flatten)]
     agreement: Agreement,
@@ -66,10 +65,10 @@ pub struct ReplaceOptions {
     server: ServerOptions,
 }
 
-/// Gives a member its share.
+/// Assigns a zone and capacity to a member.
 ///
 /// # Errors
-/// [`Error::NotWell`] if there is no such member, or the time has passed; [`Error::Unreachable`] and [`Error::Answer`].
+/// [`Error::NotWell`] if there is no such member, or `--timeout` passes; [`Error::Unreachable`] and [`Error::Answer`].
 pub fn join(options: &JoinOptions) -> Result<(), Error> {
     let mut client = options.server.connect()?;
     find(&mut client, &options.server, &options.member)?;
@@ -79,17 +78,17 @@ pub fn join(options: &JoinOptions) -> Result<(), Error> {
     let capacity = own.and_then(|node| named(node, "capacity")).map_or(0, number);
     if is_automatic(&layout) && capacity > 0 && role.is_empty() {
         say(format_args!(
-            "placement is automatic: {} has had its share since it joined; --zone or --capacity decide otherwise\n",
+            "placement is automatic: {} got its share when it joined; use --zone or --capacity to change it\n",
             options.member
         ));
         return if options.agreement.no_wait { Ok(()) } else { wait(&mut client, options.agreement.timeout) };
     }
-    // One that has a share keeps it.
+    // A member that already has a capacity keeps it.
     let role = if role.is_empty() { vec!["CAPACITY".to_owned(), capacity.max(1).to_string()] } else { role };
     decide(&mut client, &options.agreement, &[[vec![options.member.clone()], role].concat()])
 }
 
-/// Takes a member's share away, and returns when it has handed over what it has.
+/// Moves all partitions off a member.
 ///
 /// # Errors
 /// As [`join`].
@@ -98,8 +97,8 @@ pub fn leave(options: &LeaveOptions) -> Result<(), Error> {
     let member = find(&mut client, &options.server, &options.member)?;
     if !member.answers {
         return Err(Error::NotWell(format!(
-            "{0} does not answer and cannot hand over what it has: start it, or remove it for good with \
-             `dotted layout stage {0} --remove` and `dotted layout commit`, or put another in its place with `dotted replace`",
+            "{0} is unreachable and cannot hand off its partitions: start it, or remove it permanently with `dotted \
+             layout stage {0} --remove` and `dotted layout commit`, or replace it with `dotted replace`",
             options.member
         )));
     }
@@ -110,31 +109,32 @@ pub fn leave(options: &LeaveOptions) -> Result<(), Error> {
         let serving = own.and_then(|node| named(node, "serving")).map_or(0, number);
         if serving > 0 {
             return Err(Error::NotWell(format!(
-                "{} still serves {serving} partitions: somebody has committed another layout",
+                "{} still serves {serving} partitions: another layout was committed in the meantime",
                 options.member
             )));
         }
         say(format_args!(
-            "{0} holds nothing any more and can be stopped; then: dotted layout stage {0} --remove && dotted layout commit --yes\n",
+            "{0} holds no partitions and can be stopped; then: dotted layout stage {0} --remove && dotted layout \
+             commit --yes\n",
             options.member
         ));
     }
     Ok(())
 }
 
-/// Gives one member the role of another, which goes.
+/// Gives the new member the zone and capacity of the old one, which leaves or is removed.
 ///
 /// # Errors
 /// As [`join`].
 pub fn replace(options: &ReplaceOptions) -> Result<(), Error> {
     let mut client = options.server.connect()?;
     if options.old == options.new {
-        return Err(Error::NotWell(format!("{} cannot take its own place", options.old)));
+        return Err(Error::NotWell(format!("{} cannot replace itself", options.old)));
     }
     let (old, new) =
         (find(&mut client, &options.server, &options.old)?, find(&mut client, &options.server, &options.new)?);
     if !new.answers {
-        return Err(Error::NotWell(format!("{} does not answer: start it first", new.name)));
+        return Err(Error::NotWell(format!("{} is unreachable: start it first", new.name)));
     }
     let layout = client.call(&words([&b"DOT.LAYOUT"[..], b"SHOW"]))?;
     let of = nodes(&layout).iter().find(|node| field(node, "node") == old.name);
@@ -158,31 +158,32 @@ fn find(client: &mut Client, server: &ServerOptions, name: &str) -> Result<Membe
     let names: Vec<String> = all.iter().map(|member| member.name.clone()).collect();
     all.into_iter().find(|member| member.name == name).ok_or_else(|| {
         Error::NotWell(format!(
-            "no member is called {name} (there are {}): start it with `dotted serve --name {name} --join HOST:PEER-PORT`",
+            "no member is named {name} (members: {}): start it with `dotted serve --name {name} --join HOST:PEER-PORT`",
             names.join(", ")
         ))
     })
 }
 
-/// Stages changes, shows what they lead to, and commits that if it was agreed to.
+/// Stages the changes, shows the plan, and commits it if `--yes` was given.
 fn decide(client: &mut Client, agreement: &Agreement, changes: &[Vec<String>]) -> Result<(), Error> {
     let others = staged(client)?;
     if !others.is_empty() {
         return Err(Error::NotWell(format!(
-            "something else is staged at this node already ({}): commit it (dotted layout commit --yes) or forget it (dotted layout revert) first",
+            "other changes are already staged on this node ({}): commit them (dotted layout commit --yes) or discard \
+             them (dotted layout revert) first",
             others.join("; ")
         )));
     }
     let planned = changes.iter().try_for_each(|change| stage(client, change)).and_then(|()| plan(client));
     if !agreement.yes || planned.is_err() {
-        // What was only looked at is not left for somebody else's commit.
+        // Do not leave a dry run staged for another operator to commit.
         revert(client)?;
     }
     let plan = planned?;
     say(described(&plan));
     let id = field(&plan, "plan");
     if !agreement.yes {
-        say("nothing has changed: with --yes this is committed\n");
+        say("nothing has changed: add --yes to commit this plan\n");
         return Ok(());
     }
     commit(client, &id)?;

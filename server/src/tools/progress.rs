@@ -1,12 +1,11 @@
-//! How far long work is, where somebody looks.
+//! Progress bars for long-running tools.
 
 use std::io::IsTerminal as _;
 use std::time::Duration;
 
 use indicatif::{ProgressBar, ProgressStyle};
 
-/// A bar on standard error if that is a terminal, and nothing elsewhere. `what` is how indicatif writes the line behind
-/// the bar.
+/// Returns a bar on standard error, hidden unless that is a terminal. `what` is the indicatif template after the bar.
 pub(super) fn bar(total: u64, what: &str) -> ProgressBar {
     if !std::io::stderr().is_terminal() {
         return ProgressBar::hidden();

@@ -1,4 +1,4 @@
-//! `dotted scrub`: members read everything they have, in the background, and set right what is damaged.
+//! `dotted scrub`: makes members read all their data in the background and repair any damage.
 
 use std::time::{Duration, Instant};
 
@@ -13,24 +13,24 @@ use crate::tools::table::{Table, say};
 /// The flags of `dotted scrub`.
 #[derive(Args, Clone, Debug)]
 pub struct ScrubOptions {
-    /// Only the node that is asked, in place of every member.
+    /// Scrub only the node given with --node, instead of every member.
     #[arg(long)]
     only_this: bool,
-    /// Wait until they have read everything, and show how far they are.
+    /// Wait until the scrub finishes, and show progress.
     #[arg(long)]
     wait: bool,
     #[command(flatten)]
     server: ServerOptions,
 }
 
-/// How often a member is asked how far it is.
+/// The interval for polling progress.
 const LOOK_TIME: Duration = Duration::from_secs(1);
 
-/// Has the members begin.
+/// Starts a scrub on the members.
 ///
 /// # Errors
-/// [`Error::Unreachable`] and [`Error::Answer`] of the node that is asked; [`Error::NotWell`] if another could not be asked, or
-/// damage was met that only a restart mends.
+/// [`Error::Unreachable`] and [`Error::Answer`] for the node given with `--node`; [`Error::NotWell`] if a member could
+/// not start its scrub, or found damage that only a restart repairs.
 pub fn scrub(options: &ScrubOptions) -> Result<(), Error> {
     let mut client = options.server.connect()?;
     let all = members(&mut client, &options.server)?;
@@ -39,7 +39,7 @@ pub fn scrub(options: &ScrubOptions) -> Result<(), Error> {
         let said = match begin(member) {
             Ok(client) => {
                 begun.push((member.name.clone(), client));
-                "begun".to_owned()
+                "started".to_owned()
             }
             Err(why) => {
                 failed.push(member.name.clone());
@@ -49,24 +49,28 @@ pub fn scrub(options: &ScrubOptions) -> Result<(), Error> {
         table.row([member.name.clone(), said]);
     }
     say(format_args!(
-        "{table}In the background, some 4 MiB a second per worker; what is found is in the log of each node.\n"
+        "{table}The scrub runs in the background at about 4 MiB/s per worker. Each node logs what it finds.\n"
     ));
     if options.wait {
         wait(&mut begun)?;
     }
-    if failed.is_empty() { Ok(()) } else { Err(Error::NotWell(format!("no scrub at {}", failed.join(", ")))) }
+    if failed.is_empty() {
+        Ok(())
+    } else {
+        Err(Error::NotWell(format!("could not start a scrub on {}", failed.join(", "))))
+    }
 }
 
 fn begin(member: &Member) -> Result<Client, Error> {
     let Some(address) = &member.address else {
-        return Err(Error::NotWell("its address is not known: ask it with --node .. --only-this".to_owned()));
+        return Err(Error::NotWell("its address is unknown: scrub it with --node HOST:PORT --only-this".to_owned()));
     };
     let mut client = Client::connect(address)?;
     client.call(&words([&b"DOT.SCRUB"[..]]))?;
     Ok(client)
 }
 
-/// Until all of these have read everything.
+/// Waits until these members have finished their scrubs.
 fn wait(members: &mut [(String, Client)]) -> Result<(), Error> {
     let began = Instant::now();
     let bar = bar(0, "{pos}/{len} partitions, {elapsed}: {msg}");
@@ -90,11 +94,11 @@ fn wait(members: &mut [(String, Client)]) -> Result<(), Error> {
         bar.set_message(reading.join(", "));
         if reading.is_empty() {
             bar.finish_and_clear();
-            say(format_args!("everything has been read, after {:.1} s\n", began.elapsed().as_secs_f64()));
+            say(format_args!("scrub finished after {:.1} s\n", began.elapsed().as_secs_f64()));
             return match damaged.join(", ") {
                 none if none.is_empty() => Ok(()),
                 damaged => Err(Error::NotWell(format!(
-                    "damaged records were met by {damaged}: restart one after the other, and they are mended"
+                    "damaged records were found on {damaged}: restart these nodes one at a time to repair them"
                 ))),
             };
         }

@@ -1,4 +1,4 @@
-//! `dotted status`: how a cluster stands, as one of its nodes sees it.
+//! `dotted status`: shows the state of a cluster in the view of one node.
 
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
@@ -13,23 +13,24 @@ use crate::tools::table::{Table, say};
 /// The flags of `dotted status`.
 #[derive(Args, Clone, Debug)]
 pub struct StatusOptions {
-    /// Only ask whether this node answers: for supervisors, which should not stop one node because another is away.
+    /// Check only that this node responds. Use it for liveness probes, which should not fail because another node is
+    /// down.
     #[arg(long)]
     alive: bool,
     #[command(flatten)]
     server: ServerOptions,
 }
 
-/// Prints members, what they own and lack; says whether all is well.
+/// Prints the members with their partitions and replication lag, and checks the cluster's health.
 ///
 /// # Errors
-/// [`Error::Unreachable`] and [`Error::Answer`]; [`Error::NotWell`] if the node that is asked has met damaged records, a
-/// member does not answer or has much to catch up with, or a partition is being filled.
+/// [`Error::Unreachable`] and [`Error::Answer`]; [`Error::NotWell`] if the queried node has found damaged records, a
+/// member is unreachable or far behind, or a partition is bootstrapping.
 pub fn status(options: &StatusOptions) -> Result<(), Error> {
     let mut client = options.server.connect()?;
     if options.alive {
         client.call(&words([&b"PING"[..]]))?;
-        say(format_args!("the node at {} answers\n", options.server.node));
+        say(format_args!("the node at {} is alive\n", options.server.node));
         return Ok(());
     }
     let commands = [&[&b"INFO"[..]][..], &[b"DOT.LAYOUT", b"SHOW"], &[b"DOT.ENTROPY"]];
@@ -53,7 +54,8 @@ pub fn status(options: &StatusOptions) -> Result<(), Error> {
         of("connected_clients"),
         named(layout, "placement").map(text).unwrap_or_default()
     );
-    let heading = ["", "NODE", "ANSWERS", "ZONE", "CAPACITY", "SERVES", "FILLS", "GIVES AWAY", "LACKS", "HAS MORE"];
+    let heading =
+        ["", "NODE", "ALIVE", "ZONE", "CAPACITY", "SERVING", "BOOTSTRAPPING", "HANDING OFF", "BEHIND", "AHEAD"];
     let mut table = Table::new(heading);
     let (mut silent, mut behind, mut filling) = (Vec::new(), BTreeSet::new(), 0);
     for node in named(layout, "nodes").map_or(&[][..], items) {
@@ -87,22 +89,23 @@ pub fn status(options: &StatusOptions) -> Result<(), Error> {
     }
     table.sort_by_column(1);
     say(format_args!(
-        "{shown}{table}LACKS and HAS MORE: events, compared with this node, by the other's last word; while clients write, some are always on their way.\n"
+        "{shown}{table}BEHIND and AHEAD count events relative to this node (*), as of each member's last report. Some \
+         lag is normal while clients write.\n"
     ));
     let mut faults = Vec::new();
     if !silent.is_empty() {
         let (count, all, silent) = (silent.len(), table.rows(), silent.join(", "));
-        faults.push(format!("{count} of {all} members do not answer: {silent}"));
+        faults.push(format!("{count} of {all} members are unreachable: {silent}"));
     }
     if of("damage_met") == "1" {
-        faults.push(format!("{} has met damaged records: restart it, and they are mended", of("node")));
+        faults.push(format!("{} found damaged records: restart it to repair them", of("node")));
     }
     if filling > 0 {
-        faults.push(format!("{filling} replicas of partitions are being filled"));
+        faults.push(format!("{filling} partition replicas are bootstrapping"));
     }
     if !behind.is_empty() {
         let behind = behind.into_iter().collect::<Vec<_>>().join(", ");
-        faults.push(format!("{behind}: much of what was written is not there yet, and on its way"));
+        faults.push(format!("{behind}: far behind on replication"));
     }
     if faults.is_empty() { Ok(()) } else { Err(Error::NotWell(faults.join("; "))) }
 }

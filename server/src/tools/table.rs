@@ -1,4 +1,4 @@
-//! Rows under a heading, in columns as wide as they must be.
+//! Text tables with aligned columns.
 
 use std::io::Write as _;
 
@@ -14,7 +14,7 @@ impl Table {
         self.0.push(cells.to_vec());
     }
 
-    /// Puts the rows in the order of a column.
+    /// Sorts the rows by a column.
     pub(super) fn sort_by_column(&mut self, column: usize) {
         if let Some(rows) = self.0.get_mut(1..) {
             rows.sort_by(|a, b| a.get(column).cmp(&b.get(column)));
@@ -25,7 +25,7 @@ impl Table {
         self.0.len() - 1
     }
 
-    /// Writes it as lines whose cells are separated by tabs.
+    /// Formats the table as tab-separated values.
     pub(super) fn tab_separated(&self) -> String {
         self.0.iter().map(|row| row.join("\t") + "\n").collect()
     }
@@ -46,7 +46,7 @@ impl std::fmt::Display for Table {
     }
 }
 
-/// Says something on standard output; whoever reads may have seen enough.
+/// Prints to standard output, ignoring errors such as a closed pipe.
 pub(super) fn say(text: impl std::fmt::Display) {
     let _ = write!(std::io::stdout(), "{text}");
 }

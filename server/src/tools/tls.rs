@@ -1,4 +1,4 @@
-//! TLS of the tools: `rediss://` in an address, and whom they believe.
+//! TLS settings of the tools, for `rediss://` addresses.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -10,16 +10,16 @@ use rustls::pki_types::ServerName;
 use crate::error::Error;
 use crate::net::tls;
 
-/// Whom a tool believes, and who it says it is.
+/// The TLS flags of a tool: the CA that it trusts, and its client certificate.
 #[derive(Args, Clone, Debug, Default, PartialEq, Eq)]
 pub struct Trust {
-    /// With rediss://: the authority that vouches for the server (PEM).
+    /// The CA certificate that verifies the server (PEM). Required with rediss://.
     #[arg(long, value_name = "FILE")]
     pub tls_ca: Option<PathBuf>,
-    /// The certificate shown to the server, if it asks for one (PEM).
+    /// The client certificate to present, if the server requires one (PEM).
     #[arg(long, value_name = "FILE", requires_all = ["tls_key", "tls_ca"])]
     pub tls_cert: Option<PathBuf>,
-    /// Its key (PEM).
+    /// The private key for --tls-cert (PEM).
     #[arg(long, value_name = "FILE", requires = "tls_cert")]
     pub tls_key: Option<PathBuf>,
     /// The name in the server's certificate [default: the host in its address].
@@ -28,11 +28,12 @@ pub struct Trust {
 }
 
 impl Trust {
-    /// What a connection to a host needs: the configuration, and the name the server must have.
+    /// Returns the TLS configuration for a host, and the name that its certificate must have.
     pub(super) fn of_host(&self, host: &str) -> Result<(Arc<ClientConfig>, ServerName<'static>), Error> {
         let place = || format!("rediss://{host}");
         let Some(ca) = &self.tls_ca else {
-            let why = "say with --tls-ca FILE who vouches for the server (import: --from-tls-ca for the one the keys come from)";
+            let why =
+                "give the server's CA certificate with --tls-ca FILE (or --from-tls-ca for the source of an import)";
             return Err(Error::Setting(place(), why.to_owned()));
         };
         let own = self.tls_cert.as_deref().zip(self.tls_key.as_deref());

@@ -10,11 +10,11 @@ const SHOW_AGAIN_MS = 1000;
 const SIBLINGS_SHOWN = 50;
 /** What is said of each member, and what that means. */
 const COLUMNS = [
-  ["node", "", "name"], ["state", "as this node hears it"], ["keys", "of which it keeps a copy"],
-  ["partitions", "of which it keeps a copy"], ["leads", "partitions whose writes go through it first"],
-  ["being filled", "copies of partitions that are on their way to it"],
-  ["has yet to get", "events that this node has told it of, and it has not confirmed"],
-  ["we have yet to get", "events that it has and this node has not, by its last word"], ["clients at", ""],
+  ["node", "", "name"], ["state", "as seen by this node"], ["keys", "keys that it stores"],
+  ["partitions", "partitions that it stores"], ["coordinates", "partitions for which it is the coordinator"],
+  ["bootstrapping", "partitions that it is still receiving"],
+  ["behind", "events that this node has and it has not confirmed"],
+  ["ahead", "events that it has and this node lacks, as of its last report"], ["client address", ""],
 ];
 
 const by = (id) => document.getElementById(id);
@@ -36,7 +36,7 @@ class Silence extends Error {}
 
 /** What a node says; its own words if it refuses. */
 async function ask(path, options) {
-  const response = await fetch(path, options).catch(() => { throw new Silence("this node does not answer"); });
+  const response = await fetch(path, options).catch(() => { throw new Silence("this node is not responding"); });
   const text = await response.text();
   const isJson = (response.headers.get("content-type") || "").includes("json");
   const body = isJson && text ? JSON.parse(text) : text;
@@ -127,15 +127,15 @@ function ring(status) {
     from += share;
   }
   by("ring").replaceChildren(...paths);
-  const caption = `${count.toLocaleString()} partitions in the colours of the nodes that lead them, and each node's share`;
+  const caption = `${count.toLocaleString()} partitions coloured by coordinator, and each node's share`;
   if (!told) by("partition").textContent = caption;
   const tell = (event) => {
     const { left, top, width, height } = by("ring").getBoundingClientRect();
     const angle = Math.atan2(event.clientY - top - height / 2, event.clientX - left - width / 2) + Math.PI / 2;
     const partition = Math.floor(((angle / (2 * Math.PI) + 1) % 1) * count);
-    const names = status.owners[partition].map((owner) => status.members[owner].name).join(", ") || "nobody";
+    const names = status.owners[partition].map((owner) => status.members[owner].name).join(", ") || "no node";
     told = true;
-    by("partition").textContent = `partition ${partition}: kept by ${names}`;
+    by("partition").textContent = `partition ${partition}: stored on ${names}`;
   };
   by("ring").onpointermove = tell;
   by("ring").onpointerdown = tell;
@@ -152,7 +152,7 @@ function members(status) {
   const ownSide = cut.has(status.node);
   const rows = status.members.map((member, place) => {
     const lack = lacks.get(member.name);
-    const state = cut.has(member.name) ? ["warn", "cut off"] : member.alive ? ["good", "answers"] : ["bad", "silent"];
+    const state = cut.has(member.name) ? ["warn", "cut off"] : member.alive ? ["good", "alive"] : ["bad", "unreachable"];
     const isHeard = member.alive && cut.has(member.name) === ownSide;
     const button = status.faults.allowed && !cut.has(member.name)
       ? element("button", { type: "button", "data-is": `cut ${member.name}`, onclick: () => fault("CUT", ...cut, member.name) }, "cut") : null;
@@ -175,7 +175,7 @@ function members(status) {
   replace(by("members"), ...rows);
   by("faults").hidden = !(status.faults.allowed && cut.size > 0);
   const others = status.members.map((member) => member.name).filter((name) => !cut.has(name));
-  by("sides").textContent = `Two sides that do not hear each other: ${[...cut].join(", ")} | ${others.join(", ")}`;
+  by("sides").textContent = `Netsplit: ${[...cut].join(", ")} | ${others.join(", ")}`;
   by("placement").textContent = status.layout && status.layout.placement ? `Placement: ${status.layout.placement}.` : "";
 }
 
@@ -206,7 +206,7 @@ async function refresh() {
     ring(status);
     members(status);
     const [verdict, why] = (status.health || "good").split(/: (.*)/s);
-    trouble(why ? `As this node sees it: ${why}` : "", true, verdict === "fair");
+    trouble(why ? `Health, as seen by this node: ${why}` : "", true, verdict === "fair");
     if (wasStale) {
       look(false);
       if (chosen !== null) show(chosen, true);
@@ -215,7 +215,7 @@ async function refresh() {
   } catch (error) {
     const isSilent = error instanceof Silence;
     document.body.classList.toggle("stale", isSilent);
-    trouble(isSilent ? "This node does not answer: what is shown here is as it was." : `This node says: ${error.message}`, true);
+    trouble(isSilent ? "This node is not responding. The data shown may be stale." : `Error from this node: ${error.message}`, true);
   }
 }
 
@@ -236,7 +236,7 @@ async function look(more) {
   let at = more ? cursor : "0";
   const parameters = new URLSearchParams({ matching: by("pattern").value || "*", count: "200" });
   if (by("conflicts").checked) parameters.set("conflicts", "true");
-  if (!more) by("keys").replaceChildren(element("li", { class: "quiet" }, "Looking .."));
+  if (!more) by("keys").replaceChildren(element("li", { class: "quiet" }, "Searching .."));
   try {
     const found = [];
     // A page has the keys among so many that match: perhaps none.
@@ -256,13 +256,13 @@ async function look(more) {
     if (!more) by("keys").replaceChildren();
     by("keys").querySelector(".quiet")?.remove();
     by("keys").append(...rows);
-    const none = cursor === "0" ? "No key." : "No key so far.";
+    const none = cursor === "0" ? "No keys." : "No keys so far.";
     if (!by("keys").children.length) by("keys").append(element("li", { class: "quiet" }, none));
     by("more").hidden = cursor === "0";
     const count = by("keys").querySelectorAll("button").length;
     by("count").textContent = count > 10 ? `${count.toLocaleString()} keys${cursor === "0" ? "" : " so far"}` : "";
   } catch (error) {
-    by("keys").querySelector(".quiet")?.replaceChildren("No keys could be looked at.");
+    by("keys").querySelector(".quiet")?.replaceChildren("Cannot list keys.");
     trouble(error.message);
   }
 }
@@ -305,7 +305,7 @@ function changed(key) {
     showsAgain = null;
     const field = by("key").querySelector("textarea");
     if (field && field.value !== field.dataset.was) {
-      if (!by("key").querySelector(".changed")) by("key").prepend(element("p", { class: "warn changed" }, "It has changed meanwhile."));
+      if (!by("key").querySelector(".changed")) by("key").prepend(element("p", { class: "warn changed" }, "The key has changed since it was loaded."));
     } else if (chosen === key) show(key, true);
   }, SHOW_AGAIN_MS);
 }
@@ -324,7 +324,7 @@ async function notice() {
 /** The key in the page's address. */
 function showNamed() {
   if (location.hash.length < 2) return;
-  try { show(decodeURIComponent(location.hash.slice(1)), true); } catch { trouble("The address names no key: a % stands for itself as %25."); }
+  try { show(decodeURIComponent(location.hash.slice(1)), true); } catch { trouble("The URL has an invalid key: write % as %25."); }
 }
 
 /** Of a cell of a hash or a sorted set, as DOT.EXPLAIN names it, the field or member: a text, or bytes as commands take them. */
@@ -352,7 +352,7 @@ async function types(key) {
   const all = await command("DOT.TYPES", key);
   if (all.length < 2) return null;
   const keep = (type) => element("button", { type: "button", onclick: () => change(key, () => command("DOT.RESOLVE", key, "TYPE", type)) }, `keep the ${type}`);
-  return element("p", { class: "warn" }, `Written as several types at once: ${all.join(", ")}.`,
+  return element("p", { class: "warn" }, `Written concurrently as several types: ${all.join(", ")}.`,
     ...all.flatMap((type) => [" ", keep(type)]));
 }
 
@@ -371,13 +371,13 @@ async function change(key, how) {
 /** What the key is, how long it lives, and a button that ends it. */
 async function life(key, type) {
   const left_ms = await command("PTTL", key);
-  const told = `type ${type}${left_ms >= 0 ? `, ends in ${duration(Math.ceil(left_ms / 1000))}` : ""} `;
-  const again = element("button", { type: "button", onclick: () => show(key, true) }, "read again");
+  const told = `type ${type}${left_ms >= 0 ? `, expires in ${duration(Math.ceil(left_ms / 1000))}` : ""} `;
+  const again = element("button", { type: "button", onclick: () => show(key, true) }, "reload");
   const choice = element("span", {});
   // A second click at the same place must not be the one that deletes.
   const ask = () => choice.replaceChildren(
-    element("button", { type: "button", onclick: offer }, "keep it"), " ",
-    element("button", { type: "button", onclick: () => change(key, () => command("DEL", key)) }, "delete for good"));
+    element("button", { type: "button", onclick: offer }, "cancel"), " ",
+    element("button", { type: "button", onclick: () => change(key, () => command("DEL", key)) }, "delete permanently"));
   const offer = () => choice.replaceChildren(element("button", { type: "button", onclick: ask }, "delete"));
   offer();
   return element("p", { class: "quiet" }, told, choice, " ", again);
@@ -391,7 +391,7 @@ async function conflicting(key, known) {
     const seen = await command("DOT.GET", key, type === "hash" ? "FIELD" : "MEMBER", part);
     if (seen.siblings.length < 2) continue;
     const keep = type === "hash" ? (value) => command("DOT.SET", key, seen.context, value, "FIELD", part) : (score) => command("ZADD", key, score, part);
-    made.push(element("p", { class: "warn" }, `${shown(part)} has ${seen.siblings.length} siblings: they were written without knowing of each other.`),
+    made.push(element("p", { class: "warn" }, `${shown(part)} has ${seen.siblings.length} siblings from concurrent writes.`),
       ...several(seen.siblings, (sibling) => change(key, () => keep(sibling.value))));
   }
   return made;
@@ -413,7 +413,7 @@ function siblingOf(sibling, keep) {
 
 async function contents(key, known) {
   const type = await command("TYPE", key);
-  if (type === "none") return [element("p", { class: "quiet" }, "There is nothing under this name (any more).")];
+  if (type === "none") return [element("p", { class: "quiet" }, "This key does not exist.")];
   const about = [await life(key, type), await types(key)].filter(Boolean);
   if (type !== "string") {
     const read = { hash: ["HGETALL"], set: ["SMEMBERS"], list: ["LRANGE", 0, -1], zset: ["ZRANGE", 0, -1, "WITHSCORES"],
@@ -424,7 +424,7 @@ async function contents(key, known) {
   if (key === chosen) chosenDots = dotsOf(seen);
   const areMany = seen.siblings.length > 1;
   const told = areMany
-    ? element("p", { class: "warn" }, `${seen.siblings.length} siblings: they were written without knowing of each other.`) : null;
+    ? element("p", { class: "warn" }, `${seen.siblings.length} siblings from concurrent writes.`) : null;
   const write = (value) => change(key, () => command("DOT.SET", key, seen.context || "-", value));
   const siblings = several(seen.siblings, areMany ? (sibling) => write(sibling.value) : null);
   const field = element("textarea", { "aria-label": "value", spellcheck: "false" });
@@ -434,8 +434,8 @@ async function contents(key, known) {
   const isText = seen.siblings.every((sibling) => typeof sibling.value === "string");
   const untouched = () => !areMany && seen.siblings.length && field.value === field.dataset.was;
   const save = element("button", { type: "button", onclick: () => write(untouched() ? seen.siblings[0].value : field.value) },
-    areMany ? "write this in place of all of them" : "write");
-  const edit = isText ? [field, save] : [element("p", { class: "quiet" }, "It is no text: write it with another client.")];
+    areMany ? "replace all siblings" : "write");
+  const edit = isText ? [field, save] : [element("p", { class: "quiet" }, "The value is binary. Edit it with another client.")];
   return [...about, told, ...siblings, ...edit].filter(Boolean);
 }
 
@@ -478,7 +478,7 @@ function follow() {
   const merges = new EventSource("merges");
   merges.onerror = () => {
     const isOver = merges.readyState === EventSource.CLOSED;
-    if (isOver) by("merges").querySelector(".quiet")?.replaceChildren("Merges cannot be followed: this user may not, or too many do.");
+    if (isOver) by("merges").querySelector(".quiet")?.replaceChildren("Cannot stream merges: this user lacks permission, or too many streams are open.");
   };
   merges.onmessage = (message) => {
     let merge;
@@ -489,7 +489,7 @@ function follow() {
     const part = merge.field ?? merge.member;
     const [was, is] = merge.siblings;
     const text = `${new Date().toLocaleTimeString()}  ${merge.key}${part === undefined ? "" : ` / ${part}`}  (${merge.type}) `
-      + `from ${merge.from}: ${merge.in.length} came, ${merge.out.length} went, siblings ${was} → ${is}`;
+      + `from ${merge.from}: ${merge.in.length} added, ${merge.out.length} removed, siblings ${was} → ${is}`;
     list.prepend(element("li", { class: is > 1 ? "warn" : "" }, text));
     while (list.children.length > MERGES_SHOWN) list.lastChild.remove();
     if (merge.key === chosen) changed(chosen);

@@ -1,4 +1,4 @@
-//! What a copy leaves behind or changes. The tools name each loss and fail, unless the user accepts losses.
+//! Records what a copy skips or changes. The tools report each loss and fail, unless the user accepts losses.
 
 use std::collections::BTreeMap;
 

@@ -10,7 +10,7 @@ use crate::tools::client::{
     Client, TRIES, TRY_AGAIN_TIME, Words, bytes, is_for_the_moment, items, named, number, words,
 };
 
-/// What becomes of keys that are there already.
+/// The policy for keys that already exist on the target.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::tools) enum Present {
     Replaced,
@@ -24,10 +24,9 @@ pub(in crate::tools) struct ToServer {
     present: Present,
     waiting: Vec<Words>,
     bytes: usize,
-    /// Keys that may be there, and are replaced once the first of what comes for them is at hand: what they are to be
-    /// replaced by may have gone with its server.
+    /// Keys to overwrite. Each is deleted only once its first replacement command is at hand, in case the source fails.
     to_replace: HashSet<Vec<u8>>,
-    /// Keys of which something was refused for what it is: too long, say. The first with what was said of it.
+    /// Keys with a permanently rejected command (too long, for example), and the first such key with its error.
     refused: HashSet<Vec<u8>>,
     first_refused: Option<(String, String)>,
     /// The first refusal of a library or bucket.
@@ -54,7 +53,7 @@ impl ToServer {
     }
 
     fn queue(&mut self, command: Words) -> Result<(), Error> {
-        // What is said of one key goes together, if it is not too much: half of it would look like all.
+        // Send the commands of one key together if they fit, as a partial key would look complete.
         let goes_on =
             self.waiting.last().is_some_and(|last| key_of(last) == key_of(&command)) && self.bytes < 8 * SEND_BYTES;
         if (self.bytes >= SEND_BYTES || self.waiting.len() >= 512) && !goes_on {
@@ -71,12 +70,12 @@ impl ToServer {
         self.execute(&commands, may_come_twice)
     }
 
-    /// Has commands carried out; what fails for the moment is tried again, if that does no harm.
+    /// Executes commands, and retries the idempotent ones after transient errors.
     fn execute(&mut self, commands: &[Words], may_come_twice: fn(&Words) -> bool) -> Result<(), Error> {
         let mut answers = self.client.ask_each(commands)?;
         let mut pause = TRY_AGAIN_TIME;
         for _ in 1..TRIES {
-            // With what follows on the key: a SET takes away when it ends.
+            // Also repeat the later commands on the key: a repeated SET clears its TTL.
             let mut failed = HashSet::new();
             let again = |(command, answer): (&Words, &OwnedFrame)| {
                 if is_for_the_moment(answer) {
@@ -97,7 +96,7 @@ impl ToServer {
             }
         }
         for (command, answer) in commands.iter().zip(answers) {
-            // It was tried again and had been made, or there was one without entries: it goes on from there as well.
+            // The group exists, from an earlier attempt or on a stream without entries. Set its last id instead.
             if matches!(&answer, OwnedFrame::Error(why) if why.starts_with("BUSYGROUP ")) {
                 let [_, _, key, group, last, ..] = &command[..] else { continue };
                 self.client.call_again(&words([&b"XGROUP"[..], b"SETID", key, group, last]))?;
@@ -108,7 +107,7 @@ impl ToServer {
         Ok(())
     }
 
-    /// Takes note of what was refused for what it is.
+    /// Records a permanent rejection of a key. Any other error fails the copy.
     fn note(&mut self, command: &Words, answer: OwnedFrame) -> Result<OwnedFrame, Error> {
         match answer {
             OwnedFrame::Error(why) if why.starts_with("ERR ") => {
@@ -116,7 +115,7 @@ impl ToServer {
                 self.first_refused.get_or_insert((shown(key_of(command)), why));
                 Ok(OwnedFrame::Null)
             }
-            // Whoever is busy, or knows no such user, takes nothing else either.
+            // Errors such as BUSY and NOAUTH would affect all other keys too.
             OwnedFrame::Error(why) => {
                 let what = format!("{} {}", String::from_utf8_lossy(&command[0]), shown(key_of(command)));
                 Err(self.client.refused(what.as_bytes(), &why))
@@ -125,7 +124,7 @@ impl ToServer {
         }
     }
 
-    /// Sends what waits, and says what was not taken.
+    /// Flushes the queued commands, prints the summary, and reports rejected keys.
     pub(in crate::tools) fn finish(mut self, outcome: &mut Outcome, what: &str) -> Result<(), Error> {
         self.send()?;
         outcome.copied -= self.refused.len() as u64;
@@ -146,7 +145,7 @@ impl Sink for ToServer {
             self.to_replace.extend(keys.iter().map(|key| key.to_vec()));
             return Ok(vec![true; keys.len()]);
         }
-        // What was sent for other keys may be these.
+        // Queued commands may write these keys.
         self.send()?;
         let is_there = |answer: &OwnedFrame| number(answer) > 0;
         let exists: Vec<Words> = keys.iter().map(|key| words([&b"EXISTS"[..], key])).collect();
@@ -178,7 +177,7 @@ impl Sink for ToServer {
 
     fn note_parts(&mut self, key: &[u8], begins: bool) -> Result<(), Error> {
         self.send()?;
-        // Of what was refused in part there is only a part.
+        // A partly rejected key stays marked as unfinished.
         if !begins && self.refused.contains(key) {
             return Ok(());
         }
@@ -189,11 +188,11 @@ impl Sink for ToServer {
         if self.to_replace.remove(key_of(&command)) {
             let removal = words([&b"DEL"[..], key_of(&command)]);
             match command[0].as_slice() {
-                // What it would end has gone where it comes from.
+                // The key has disappeared from the source, so there is nothing to expire.
                 b"PEXPIREAT" => return Ok(()),
-                // It takes the place of whatever there was.
+                // SET replaces a key of any type.
                 b"SET" => {}
-                // Should it fail for the moment, what follows on the key comes again with it.
+                // If the DEL fails transiently, the later commands on the key are retried with it.
                 b"HSET" | b"SADD" | b"ZADD" => self.put(removal)?,
                 _ => {
                     self.send()?;
@@ -215,7 +214,7 @@ impl Sink for ToServer {
         }
         match self.client.call(&command) {
             Err(Error::Answer { why, .. }) if why.ends_with("already exists") => {}
-            // The others may be taken.
+            // Continue with the other libraries and buckets.
             Err(refused @ Error::Answer { .. }) => drop(self.undecided.get_or_insert(refused)),
             answer => drop(answer?),
         }
@@ -223,7 +222,7 @@ impl Sink for ToServer {
     }
 }
 
-/// A command that adds members, fields or elements, as several if it is long: a server takes only so much at once.
+/// Splits a long command that adds members, fields or elements, as servers limit the size of a command.
 fn in_parts(mut command: Words) -> Vec<Words> {
     let words_of_one = match command[0].as_slice() {
         _ if command.iter().map(Vec::len).sum::<usize>() <= PART_BYTES => return vec![command],
@@ -245,7 +244,7 @@ fn in_parts(mut command: Words) -> Vec<Words> {
     parts
 }
 
-/// Does it come to the same if it is carried out twice?
+/// Returns whether the command is idempotent.
 fn may_come_twice(command: &Words) -> bool {
     [&b"SET"[..], b"HSET", b"SADD", b"ZADD", b"PEXPIREAT", b"DEL", b"XGROUP", b"XCLAIM"]
         .contains(&command[0].as_slice())

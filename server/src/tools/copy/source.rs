@@ -1,5 +1,5 @@
-//! The server that keys are read from. Of a Dotted node that exports [cells](super::cells) everything is copied. Other
-//! servers are read with Redis commands, and what those cannot carry is recorded as a loss.
+//! The source server of a copy. A Dotted node that exports [cells](super::cells) is copied exactly. Other servers are
+//! read with Redis commands, and anything that those cannot carry is recorded as a loss.
 
 use std::collections::HashSet;
 
@@ -14,10 +14,10 @@ use crate::tools::copy::{Losses, Outcome, PART_BYTES, Sink, cells, groups, shown
 
 /// How many members, fields, elements or entries are read, and written, together.
 const PAGE_ITEMS: &[u8] = b"1000";
-/// How many bytes of strings are asked for together.
+/// The number of bytes of strings requested per batch.
 const READ_BYTES: i64 = 8 * 1024 * 1024;
 
-/// The losses, as the user is told.
+/// The descriptions of losses shown to the user.
 const OTHER_TYPE: &str = "keys not copied, as Dotted does not have their type";
 const SKETCH: &str = "HyperLogLogs copied exactly, but PFCOUNT and PFMERGE refuse to unite them with ones started on Dotted, which use another hash";
 const FIELD_TTL: &str = "hashes copied without the TTLs of their fields";
@@ -32,16 +32,16 @@ const DENIED: &str = "functions or buckets not copied";
 
 pub(super) struct Source<'c> {
     pub(super) from: &'c mut Client,
-    /// Does it take `DOT.KEYS` and `DOT.EXPORT`?
+    /// Whether it supports `DOT.KEYS` and `DOT.EXPORT`.
     exports_cells: bool,
     is_dotted: bool,
-    /// Does it give expiry times exactly (`PEXPIRETIME`, Redis 7)?
+    /// Whether it reports exact expiry times (`PEXPIRETIME`, Redis 7).
     has_expiry_times: bool,
-    /// Can fields of its hashes expire (`HPTTL`, Redis 7.4)?
+    /// Whether its hash fields can expire (`HPTTL`, Redis 7.4).
     has_field_ttls: bool,
     /// Keys with siblings, of a Dotted node that does not export cells.
     conflicts: HashSet<Vec<u8>>,
-    /// Keys that would be longer if they came twice: a scan may show a key again.
+    /// Lists and streams already copied. A scan may return a key twice, and a second copy would append to them.
     taken: HashSet<Vec<u8>>,
 }
 
@@ -50,7 +50,7 @@ struct Found<'k> {
     key: &'k [u8],
     kind: String,
     ends_at_ms: Option<i64>,
-    /// What makes it, of a string.
+    /// For a string, the command that recreates it.
     string: Option<Words>,
 }
 
@@ -127,7 +127,7 @@ impl Source<'_> {
         Ok(items(&self.from.call(&words([&b"DOT.TYPES"[..], key]))?).len() > 1)
     }
 
-    /// What it has beside keys, as commands that make it: libraries of functions, and the settings of buckets.
+    /// Returns the commands that recreate the function libraries and bucket settings.
     pub(super) fn decisions(&mut self, losses: &mut Losses) -> Result<Vec<Words>, Error> {
         let asked = [words([&b"FUNCTION"[..], b"LIST", b"WITHCODE"]), words([&b"DOT.BUCKET"[..], b"LIST"])];
         let answers = self.from.ask_each(&asked)?;
@@ -153,7 +153,7 @@ impl Source<'_> {
         Ok(libraries.chain(buckets).collect())
     }
 
-    /// What these keys are, but for those that have gone since they were listed, or cannot be copied.
+    /// Reads the type and expiry time of each key, skipping keys that have disappeared or cannot be copied.
     fn look<'k>(&mut self, keys: &[&'k [u8]], outcome: &mut Outcome) -> Result<Vec<Found<'k>>, Error> {
         let expiry: &[u8] = if self.has_expiry_times { b"PEXPIRETIME" } else { b"PTTL" };
         let asked = keys.iter().flat_map(|key| [words([&b"TYPE"[..], key]), words([expiry, key])]);
@@ -177,7 +177,7 @@ impl Source<'_> {
         Ok(found)
     }
 
-    /// Reads strings, as many together as are no more than some megabytes.
+    /// Reads strings in batches of up to `READ_BYTES`.
     fn read_strings(&mut self, found: &mut [Found<'_>]) -> Result<(), Error> {
         let strings: Vec<usize> = (0..found.len()).filter(|at| found[*at].kind == "string").collect();
         let (conflicting, plain): (Vec<usize>, Vec<usize>) =
@@ -188,7 +188,7 @@ impl Source<'_> {
         let of = |command: &[u8], places: &[usize]| -> Vec<Words> {
             places.iter().map(|at| words([command, found[*at].key])).collect()
         };
-        // One that is of another type by now has gone, as a string.
+        // A key that has changed its type counts as removed.
         let lengths: Vec<i64> = self.from.ask_unless_gone(&of(b"STRLEN", &plain))?.iter().map(number).collect();
         let (mut read, mut from) = (Vec::with_capacity(plain.len()), 0);
         while from < plain.len() {
@@ -208,12 +208,12 @@ impl Source<'_> {
         Ok(())
     }
 
-    /// The command that makes it; nothing if it has gone.
+    /// Returns the command that recreates a string, or `None` if it has disappeared.
     fn string(&mut self, key: &[u8]) -> Result<Option<Words>, Error> {
         if self.conflicts.contains(key) {
             let found = self.from.call(&words([&b"DOT.GET"[..], key]))?;
             let siblings = named(&found, "siblings").map_or(&[][..], items).iter();
-            // The one that is shown comes first; of those that are written together the last is shown.
+            // DOT.GET lists the visible sibling first, but the last value of a DOT.SET becomes visible.
             let values: Vec<&[u8]> = siblings.rev().filter_map(|sibling| named(sibling, "value").map(bytes)).collect();
             if let [first, others @ ..] = &values[..]
                 && !others.is_empty()
@@ -229,7 +229,7 @@ impl Source<'_> {
         }
     }
 
-    /// Hashes, sets and sorted sets, in the pages of their scans; says whether there were several.
+    /// Copies a hash, set or sorted set page by page. Returns whether it took several commands.
     fn scanned(
         &mut self,
         scan: &[u8],
@@ -322,7 +322,7 @@ impl Source<'_> {
         Ok(kept_id.is_some())
     }
 
-    /// Has any of these fields of a hash a TTL?
+    /// Returns whether any of these hash fields has a TTL.
     fn any_field_expires(&mut self, key: &[u8], pairs: &[&[u8]]) -> Result<bool, Error> {
         let (count, fields) = ((pairs.len() / 2).to_string(), pairs.iter().copied().step_by(2));
         let ttls = self
@@ -332,7 +332,7 @@ impl Source<'_> {
     }
 }
 
-/// Are these more than go in one command?
+/// Returns whether these arguments exceed the size of one command.
 fn is_long(words: &[&[u8]]) -> bool {
     words.iter().map(|word| word.len()).sum::<usize>() > PART_BYTES
 }
