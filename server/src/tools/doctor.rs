@@ -251,7 +251,7 @@ fn check_layout(layout: &OwnedFrame, findings: &mut Findings) {
              release; or run: dotted join {0} --yes",
             field(idle[0], "node")
         )),
-        _ if is_automatic(layout) => findings.ok("placement is automatic: every member gets an equal share"),
+        _ if is_automatic(layout) => findings.ok("placement is automatic: every member has the same capacity"),
         1 => findings.ok("one layout is committed"),
         several => findings.warn(format!(
             "{several} layouts were committed concurrently, so requests need a quorum in each: commit again (dotted \

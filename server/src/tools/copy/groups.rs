@@ -8,7 +8,7 @@ use crate::keyspace::stream::group::{Delivery, Notes};
 use crate::os::clock::wall_ms;
 use crate::tools::client::{Client, Words, bytes, items, named, number, words};
 
-/// How many pending entries are read at once.
+/// The number of pending entries read per page.
 const PAGE_ENTRIES: usize = 1_000;
 
 /// A consumer group as a server shows it.

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use crate::error::Error;
 use crate::os::logging::{one_line, say_last};
 
-/// How many names are shown for each kind of loss.
+/// The number of names shown for each kind of loss.
 const SHOWN_NAMES: usize = 10;
 
 /// Losses by their description, each with its count and the first names.

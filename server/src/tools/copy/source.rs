@@ -12,7 +12,7 @@ use crate::os::clock::wall_ms;
 use crate::tools::client::{Client, Words, bytes, items, named, number, text, words};
 use crate::tools::copy::{Losses, Outcome, PART_BYTES, Sink, cells, groups, shown};
 
-/// How many members, fields, elements or entries are read, and written, together.
+/// The number of members, fields, elements or entries copied per page.
 const PAGE_ITEMS: &[u8] = b"1000";
 /// The number of bytes of strings requested per batch.
 const READ_BYTES: i64 = 8 * 1024 * 1024;
