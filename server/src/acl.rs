@@ -1,9 +1,8 @@
-//! Who may do what: users with passwords and rights, in the words of Redis' ACLs. Each node has its own; `--aclfile`
-//! keeps them.
+//! Users, passwords and permissions, in the syntax of Redis ACLs. Each node has its own users, saved in `--aclfile`.
 //!
-//! A session holds its [`User`]. Whether that one may do everything is one load; only for others a command is looked at
-//! (by its [`Rights`]). Where a command is carried out at another node (scripts, transactions), the rights travel along
-//! as text, for that node's users are others.
+//! A session holds its [`User`]. One atomic load shows whether the user is unrestricted; only other users' commands are
+//! checked against their [`Rights`]. A script or transaction that executes on another node carries the rights as text,
+//! because that node has different users.
 
 mod access;
 mod catalog;
@@ -30,21 +29,21 @@ pub use user::User;
 use crate::config::ServeOptions;
 use crate::error::Error;
 
-/// The user of those who have not said who they are.
+/// The user of unauthenticated connections.
 pub(crate) const DEFAULT: &str = "default";
-/// How many users there may be.
+/// The maximum number of users.
 const USERS: usize = 65_536;
 
 /// The users of a node.
 pub struct Acl {
     users: RwLock<BTreeMap<String, Arc<User>>>,
     default: Arc<User>,
-    /// What he is where the file does not say.
+    /// The definition of `default` if the ACL file has none.
     without_file: Definition,
-    /// One change at a time.
+    /// Serializes changes.
     changes: Mutex<()>,
     file: Option<PathBuf>,
-    /// Who was refused what.
+    /// The log of denied commands and logins.
     pub(crate) log: AclLog,
 }
 
@@ -68,7 +67,7 @@ impl Acl {
                 .as_ref()
                 .is_some_and(|it| acl.authenticate(DEFAULT.as_bytes(), it.as_bytes()).is_none())
             {
-                tracing::warn!("--requirepass lets nobody in: the user default is as {} says", path.display());
+                tracing::warn!("--requirepass is not a valid password: {} defines the user default", path.display());
             }
         }
         Ok(acl)
@@ -78,19 +77,19 @@ impl Acl {
         work(&mut self.users.write().unwrap_or_else(PoisonError::into_inner))
     }
 
-    /// The user of those who have not said who they are.
+    /// Returns the user of unauthenticated connections.
     #[must_use]
     pub fn default_user(&self) -> Arc<User> {
         Arc::clone(&self.default)
     }
 
-    /// Is somebody served who has not said who he is?
+    /// Returns whether clients may send commands without authenticating.
     #[must_use]
     pub fn is_open(&self) -> bool {
         self.default.definition().is_open()
     }
 
-    /// The user, if the password is his and he may come in.
+    /// Returns the user if it is enabled and the password matches.
     #[must_use]
     pub fn authenticate(&self, name: &[u8], password: &[u8]) -> Option<Arc<User>> {
         let user = self.user(std::str::from_utf8(name).ok()?)?;
@@ -107,7 +106,7 @@ impl Acl {
         self.users.read().unwrap_or_else(PoisonError::into_inner).values().cloned().collect()
     }
 
-    /// Makes a user, or changes one; nothing is changed if one of the rules cannot be.
+    /// Creates or changes a user. Changes nothing if a rule is invalid.
     pub(crate) fn set(&self, name: &str, rules: &[&[u8]]) -> Result<Arc<User>, String> {
         let _one = self.changes.lock().unwrap_or_else(PoisonError::into_inner);
         let known = self.user(name);
@@ -119,7 +118,7 @@ impl Acl {
                 user.define(definition);
                 Ok(user)
             }
-            None if self.users().len() >= USERS => Err(format!("there are {USERS} users, and no more can be")),
+            None if self.users().len() >= USERS => Err(format!("too many users: the limit is {USERS}")),
             None => {
                 let user = Arc::new(User::new(name, definition));
                 self.with(|users| users.insert(name.to_owned(), Arc::clone(&user)));
@@ -128,13 +127,13 @@ impl Acl {
         }
     }
 
-    /// Removes a user; says whether there was one. `default` stays.
+    /// Removes a user and returns whether it existed. `default` is never removed.
     pub(crate) fn remove(&self, name: &str) -> bool {
         let _one = self.changes.lock().unwrap_or_else(PoisonError::into_inner);
         name != DEFAULT && self.with(|users| users.remove(name)).is_some()
     }
 
-    /// Puts the users of a file in the place of those there are; says who is gone, or is another now.
+    /// Replaces all users with those of a file. Returns the names of those that were removed or changed.
     fn replace(&self, mut read: BTreeMap<String, Definition>) -> Vec<String> {
         let _one = self.changes.lock().unwrap_or_else(PoisonError::into_inner);
         read.entry(DEFAULT.to_owned()).or_insert_with(|| self.without_file.clone());
@@ -159,12 +158,12 @@ impl Acl {
         changed
     }
 
-    /// Reads the file again; says who is gone, or is another now.
+    /// Reloads the ACL file. Returns the names of the users that were removed or changed.
     pub(crate) fn load(&self, may_open: bool) -> Result<Vec<String>, String> {
         let path = self.file.as_ref().ok_or(NO_FILE)?;
         let read = file::read(path)?;
         if !may_open && !self.is_open() && read.get(DEFAULT).unwrap_or(&self.without_file).is_open() {
-            return Err("the file would let clients in without a password: use ACL LOAD if that is meant".to_owned());
+            return Err("the file would let clients in without a password: use ACL LOAD if that is intended".to_owned());
         }
         self.take_file(read, path)
     }
@@ -174,8 +173,7 @@ impl Acl {
         if read.get(DEFAULT).unwrap_or(&self.without_file).is_open() {
             if !self.without_file.is_open() {
                 return Err(
-                    "its user default needs no password, and --requirepass gives him one: leave one of the two out"
-                        .to_owned(),
+                    "its user default needs no password, but --requirepass sets one: remove one of the two".to_owned()
                 );
             }
             tracing::warn!(
@@ -191,7 +189,7 @@ impl Acl {
         let path = self.file.as_ref().ok_or(NO_FILE)?;
         let _one = self.changes.lock().unwrap_or_else(PoisonError::into_inner);
         file::write(path, &self.users()).map_err(|why| {
-            tracing::error!("the users were not saved to {}: {why}", path.display());
+            tracing::error!("cannot save the users to {}: {why}", path.display());
             "There was an error trying to save the ACLs. Please check the server logs for more information".to_owned()
         })
     }

@@ -1,5 +1,4 @@
-//! Who is connected: for CLIENT LIST, INFO and KILL; and how much they have in buffers, which has a limit for all of them
-//! together.
+//! The registry of connected clients, for `CLIENT LIST`, `INFO` and `KILL`, and the limit on their total buffer size.
 
 pub mod admission;
 pub mod blocked;
@@ -22,36 +21,36 @@ use crate::clients::pubsub::Subscriber;
 #[doc(hidden)]
 pub use ConnectionPermit as Seat;
 
-/// What others may know of a connection.
+/// The state of a connection that other threads can see.
 #[derive(Debug)]
 pub struct Client {
-    /// Its number.
+    /// The client id.
     pub id: u64,
-    /// Where it comes from.
+    /// The remote address.
     pub address: String,
-    /// Where it arrived.
+    /// The local address.
     pub local_address: String,
-    /// Since when.
+    /// The time at which it connected.
     pub since: Instant,
-    /// Told when it is to end.
+    /// Notified to close the connection.
     pub kill: Notify,
-    /// Where it is told what is no reply.
+    /// The queue for push messages.
     pub inbox: Subscriber,
     now: Mutex<Now>,
     has_left: AtomicBool,
-    /// What its connection has in buffers: what it has sent and is not carried out, and replies that it has not taken.
+    /// Bytes in its buffers: commands not yet executed, and replies not yet written.
     buffered_bytes: AtomicU64,
-    /// It is not sent away for that.
+    /// Exempts it from eviction.
     is_spared: AtomicBool,
-    /// It is sent away: what it has still is not counted.
+    /// It is being evicted, so its buffers no longer count.
     is_leaving: AtomicBool,
-    /// How many commands it has gathered since MULTI; -1: it gathers none.
+    /// The number of commands queued since `MULTI`, or -1 outside a transaction.
     gathered: AtomicI64,
-    /// Does its command wait for something?
+    /// Whether its command is blocked.
     waits: AtomicBool,
 }
 
-/// A command that waits; over when this is dropped.
+/// Marks a client as blocked until dropped.
 pub(crate) struct Waits(Arc<Client>);
 
 impl Drop for Waits {
@@ -66,20 +65,20 @@ struct Now {
     user: String,
     command: &'static str,
     at: Instant,
-    /// The subcommand of what it does.
+    /// The current subcommand.
     sub: &'static str,
     protocol: i64,
-    /// Channels, patterns, channels of slots.
+    /// Subscriptions to channels, patterns and shard channels.
     following: [usize; 3],
-    /// What CLIENT LIST says of it beside what it follows.
+    /// Extra flags for `CLIENT LIST`.
     role: &'static str,
     made_with: [String; 2],
-    /// It is told what of its reads is void, at the connection of this number; 0: itself.
+    /// With tracking on, the id of the client that receives its invalidations; 0 is itself.
     redirect: Option<u64>,
 }
 
 impl Client {
-    /// One that has just arrived.
+    /// Creates the state of a new connection.
     #[must_use]
     pub fn new(id: u64, address: String, local_address: String, inbox: Subscriber) -> Self {
         let since = Instant::now();
@@ -114,7 +113,7 @@ impl Client {
         }
     }
 
-    /// What there is in buffers for it and of it, and has to be counted.
+    /// Returns the bytes that count towards `maxmemory-clients`.
     fn held_bytes(&self) -> u64 {
         match self.is_leaving.load(Ordering::Relaxed) {
             true => 0,
@@ -122,24 +121,24 @@ impl Client {
         }
     }
 
-    /// Its command waits from now on, until what this gives is dropped.
+    /// Marks the client as blocked until the guard is dropped.
     pub(crate) fn begin_to_wait(self: &Arc<Self>) -> Waits {
         self.waits.store(true, Ordering::Relaxed);
         Waits(Arc::clone(self))
     }
 
-    /// It has gathered so many commands for EXEC; nothing: it gathers none.
+    /// Records the number of commands queued for `EXEC`; `None` outside a transaction.
     pub(crate) fn note_gathered(&self, commands: Option<usize>) {
         self.gathered.store(commands.map_or(-1, |commands| commands as i64), Ordering::Relaxed);
     }
 
-    /// Is its connection gone?
+    /// Returns whether the connection has closed.
     #[must_use]
     pub fn has_left(&self) -> bool {
         self.has_left.load(Ordering::Relaxed)
     }
 
-    /// It is not sent away for what it has in buffers, or is again.
+    /// Sets whether the client is exempt from eviction (`CLIENT NO-EVICT`).
     pub fn spare(&self, is_spared: bool) {
         self.is_spared.store(is_spared, Ordering::Relaxed);
     }
@@ -148,62 +147,62 @@ impl Client {
         work(&mut self.now.lock().unwrap_or_else(PoisonError::into_inner))
     }
 
-    /// It has begun a command at this moment.
+    /// Records the start of a command.
     pub fn begin(&self, command: &'static str, at: Instant) {
         self.with(|now| {
             (now.command, now.at, now.sub) = (command, at, "");
         });
     }
 
-    /// Which of the command's subcommands it is: one that there is, not whatever somebody sends.
+    /// Records the current subcommand: a known name, never arbitrary client input.
     pub fn begin_sub(&self, sub: &'static str) {
         self.with(|now| now.sub = sub);
     }
 
-    /// The library it is made with, and that one's version.
+    /// Sets the client library's name (`place` 0) or version (`place` 1).
     pub fn set_library(&self, place: usize, what: &str) {
         self.with(|now| what.clone_into(&mut now.made_with[place]));
     }
 
-    /// What it does, or did last.
+    /// Returns the current or last command.
     #[must_use]
     pub fn command(&self) -> &'static str {
         self.with(|now| now.command)
     }
 
-    /// It is called something.
+    /// Sets the client's name.
     pub fn rename(&self, name: &str) {
         self.with(|now| name.clone_into(&mut now.name));
     }
 
-    /// What it is called.
+    /// Returns the client's name.
     #[must_use]
     pub fn name(&self) -> String {
         self.with(|now| now.name.clone())
     }
 
-    /// It belongs to this user.
+    /// Sets the client's user.
     pub fn belong_to(&self, user: &str) {
         self.with(|now| user.clone_into(&mut now.user));
     }
 
-    /// Does it belong to this user?
+    /// Returns whether the client is logged in as this user.
     #[must_use]
     pub fn belongs_to(&self, user: &str) -> bool {
         self.with(|now| now.user == user)
     }
 
-    /// It is told what of its reads is void, or is not any more.
+    /// Records the client that receives its invalidations (0 is itself), or `None` if tracking is off.
     pub fn track(&self, redirect: Option<u64>) {
         self.with(|now| now.redirect = redirect);
     }
 
-    /// What it speaks, follows, and is: `O` if it monitors.
+    /// Records the protocol version, the subscription counts and the role flag (`O` for a monitor).
     pub fn describe(&self, protocol: i64, following: [usize; 3], role: &'static str) {
         self.with(|now| (now.protocol, now.following, now.role) = (protocol, following, role));
     }
 
-    /// Does it belong to these, as `CLIENT LIST` and `CLIENT KILL` name them? There are no replicas of Redis' kind.
+    /// Returns whether the client has this type in `CLIENT LIST` and `CLIENT KILL`. No client is a Redis replica.
     #[must_use]
     pub fn is_of(&self, kind: ClientType) -> bool {
         let follows = self.with(|now| now.following.iter().sum::<usize>() > 0);
@@ -243,19 +242,19 @@ impl Client {
     }
 }
 
-/// What a client is.
+/// The `TYPE` filter of `CLIENT LIST` and `CLIENT KILL`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ClientType {
-    /// It sends commands.
+    /// A client without subscriptions.
     Normal,
-    /// It follows channels.
+    /// A subscriber.
     Pubsub,
-    /// It is another server.
+    /// A Redis master or replica.
     Replica,
 }
 
 impl ClientType {
-    /// By its name in commands.
+    /// Parses a type name.
     #[must_use]
     pub fn parse(word: &str) -> Option<Self> {
         match word.to_ascii_lowercase().as_str() {
@@ -267,7 +266,7 @@ impl ClientType {
     }
 }
 
-/// Everybody who is connected to this node.
+/// All clients connected to this node.
 #[derive(Debug, Default)]
 pub struct Clients {
     all: Mutex<BTreeMap<u64, Arc<Client>>>,
@@ -275,7 +274,7 @@ pub struct Clients {
     seats: Arc<AtomicU64>,
 }
 
-/// The place of a connection among those that may be open; free again when this is dropped.
+/// One of the `maxclients` connection slots. Dropping it frees the slot.
 #[derive(Debug)]
 pub struct ConnectionPermit(Arc<AtomicU64>);
 
@@ -286,8 +285,8 @@ impl Drop for ConnectionPermit {
 }
 
 impl Clients {
-    /// A place for one who has come just now, if there may be so many. (Who is counted only when he is served comes in with
-    /// all others who came at once.)
+    /// Takes a slot for a new connection, unless `most` are in use. Counting at accept time keeps a burst of
+    /// connections from passing the limit together.
     pub(crate) fn seat(&self, most: u64) -> Option<ConnectionPermit> {
         let before = self.seats.fetch_add(1, Ordering::Relaxed);
         let seat = ConnectionPermit(Arc::clone(&self.seats));
@@ -298,12 +297,12 @@ impl Clients {
         work(&mut self.all.lock().unwrap_or_else(PoisonError::into_inner))
     }
 
-    /// Somebody has come.
+    /// Registers a client.
     pub fn enter(&self, client: &Arc<Client>) {
         self.with(|all| drop(all.insert(client.id, Arc::clone(client))));
     }
 
-    /// Somebody has gone.
+    /// Unregisters a client.
     pub fn leave(&self, id: u64) {
         if let Some(client) = self.with(|all| all.remove(&id)) {
             client.has_left.store(true, Ordering::Relaxed);
@@ -316,14 +315,14 @@ impl Clients {
         self.buffered_bytes.fetch_add(bytes.wrapping_sub(before), Ordering::Relaxed);
     }
 
-    /// A client has so much in buffers now. If all together have more than the limit (0: there is none), the one with the
-    /// most is sent away; says whether it was.
+    /// Records a client's buffer size. If the total exceeds the limit (0 is none), evicts the largest client. Returns
+    /// whether it did.
     pub(crate) fn note_buffered(&self, client: &Client, bytes: u64, limit_bytes: u64) -> bool {
         self.set_buffered(client, bytes);
         self.buffered_bytes() > limit_bytes && self.keep_within(limit_bytes)
     }
 
-    /// The same for all that they have, what waits for those who follow channels among it: looked at every second.
+    /// Evicts the largest client if all buffers, including pub/sub backlogs, exceed the limit. Also runs every second.
     pub(crate) fn keep_within(&self, limit_bytes: u64) -> bool {
         if limit_bytes == 0 {
             return false;
@@ -335,36 +334,36 @@ impl Clients {
             return false;
         };
         tracing::warn!(
-            "client {} at {} is sent away: of {all_bytes} bytes that clients have in buffers, {own_bytes} are its own (maxmemory-clients)",
+            "evicting client {} at {}: it holds {own_bytes} of the {all_bytes} bytes in client buffers (maxmemory-clients)",
             most.id,
             most.address,
         );
-        // Until it has gone, the next one is not blamed for what it holds.
+        // Stop counting it at once, so that no other client is evicted for its memory.
         self.set_buffered(&most, 0);
         most.is_leaving.store(true, Ordering::Relaxed);
         most.kill.notify_one();
         true
     }
 
-    /// What all of them have in buffers.
+    /// Returns the total size of client buffers.
     #[must_use]
     pub fn buffered_bytes(&self) -> u64 {
         self.buffered_bytes.load(Ordering::Relaxed)
     }
 
-    /// The one of this number.
+    /// Returns the client with this id.
     #[must_use]
     pub fn find(&self, id: u64) -> Option<Arc<Client>> {
         self.with(|all| all.get(&id).cloned())
     }
 
-    /// Everybody, the oldest first.
+    /// Returns all clients, oldest first.
     #[must_use]
     pub fn all(&self) -> Vec<Arc<Client>> {
         self.with(|all| all.values().cloned().collect())
     }
 
-    /// How many there are.
+    /// Returns the number of clients.
     #[must_use]
     pub fn count(&self) -> usize {
         self.with(|all| all.len())

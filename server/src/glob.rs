@@ -1,6 +1,6 @@
-//! Patterns as Redis has them: `*`, `?`, `[a-z]`, `[^x]`, and `\` before a character that means itself.
+//! Redis glob patterns: `*`, `?`, `[a-z]`, `[^x]`, and `\` to escape a character.
 
-/// Does the whole text match the pattern? O(pattern x text) at worst, no recursion.
+/// Returns whether the whole text matches the pattern. O(pattern x text) at worst, without recursion.
 #[must_use]
 pub fn matches(pattern: &[u8], text: &[u8]) -> bool {
     let (mut p, mut t) = (0, 0);
@@ -28,7 +28,7 @@ pub fn matches(pattern: &[u8], text: &[u8]) -> bool {
     true
 }
 
-/// How much of the pattern one character uses up, if it matches.
+/// Returns the number of pattern bytes that one character consumes, if it matches.
 fn one(pattern: &[u8], byte: u8) -> Option<usize> {
     match pattern {
         [] => None,

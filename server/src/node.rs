@@ -1,4 +1,4 @@
-//! A node: what its threads share.
+//! The state that a node's threads share.
 
 pub(crate) mod budget;
 pub mod drain;
@@ -56,91 +56,91 @@ use crate::telemetry::stats::Stats;
 
 pub use crate::os::clock::{wall, wall_ms};
 
-/// What the threads of a node share.
+/// The state that a node's threads share.
 pub struct Node {
     /// Its id.
     pub id: NodeId,
     /// The flags it was started with.
     pub options: ServeOptions,
-    /// What can be changed while it runs.
+    /// The settings that can change at run time.
     pub config: Config,
-    /// Who may do what.
+    /// Users and permissions.
     pub acl: Acl,
     /// Its disk.
     pub disk: Disk,
-    /// What it shows clients and other nodes where TLS is spoken.
+    /// The TLS certificates for clients and peers.
     pub certificates: Certificates,
     /// The links to other nodes.
     pub peers: Peers,
-    /// What runs at the keys beside the server's own commands.
+    /// The embedding application's procedures, which run at a key's coordinator.
     pub application: Arc<dyn Procedures>,
-    /// Who follows which channel.
+    /// Pub/sub subscriptions.
     pub pubsub: PubSub,
-    /// What is told of keys to whoever follows them.
+    /// The enabled keyspace notifications.
     pub notifications: Arc<Notifications>,
-    /// Who sees every command.
+    /// Clients that run `MONITOR`.
     pub monitors: Monitors,
-    /// What keys with a common prefix ask for.
+    /// Default request options by key prefix.
     pub buckets: Buckets,
-    /// What clients call by name.
+    /// Function libraries.
     pub functions: Functions,
-    /// What the contexts are sealed with that clients carry.
+    /// The keys that seal context tokens.
     pub seals: Seals,
-    /// In which slots keys are.
+    /// The mapping of keys to slots.
     pub slots: Slots,
-    /// Does it join a cluster that it has never been a member of?
+    /// Whether it is joining a cluster for the first time.
     pub(crate) joins_afresh: bool,
-    /// Where the keys are that it brings there, if it brings some: all in one slot?
+    /// If it brings keys into that cluster, whether they are in one slot.
     pub(crate) brings_in_one_slot: Option<bool>,
-    /// What it holds of late.
+    /// Changes to its partitions that are not yet announced.
     pub(crate) holdings: Holdings,
-    /// Who is connected.
+    /// Connected clients.
     pub clients: Clients,
-    /// Whether they wait.
+    /// The state of `CLIENT PAUSE`.
     pub pause: Pause,
-    /// Commands that took long.
+    /// The slow log.
     pub slow_log: SlowLog,
-    /// Scripts clients have sent.
+    /// The script cache.
     pub scripts: Scripts,
-    /// Told when the process is to end.
+    /// Notified to shut the node down.
     pub stop: tokio::sync::Notify,
-    /// How far that has come.
+    /// The progress of the shutdown.
     pub drain: Drain,
-    /// How long commands took.
+    /// Command latencies.
     pub latencies: Latencies,
-    /// What reads hold that wait for other nodes.
+    /// The memory held by reads that wait for other nodes.
     pub scales: ReadBudget,
-    /// The last id it has given to an entry of a stream.
+    /// The last stream entry id that it issued.
     pub last_given: LastGiven,
-    /// Where consumer groups have no late entries.
+    /// Consumer groups that are known to have no late entries.
     pub(crate) searches: Searches,
-    /// Where the pages of scans ended.
+    /// Scan cursors.
     pub cursors: Cursors,
-    /// Who waits for which keys.
+    /// Blocked clients.
     pub waiting_clients: WaitingClients,
-    /// Who is told which of the keys read are void.
+    /// The table for client-side caching.
     pub tracking: Tracking,
-    /// When it started.
+    /// The start time.
     pub started: Instant,
-    /// Where HTTP is spoken, if it is.
+    /// The HTTP address, if any.
     pub http_address: Option<SocketAddr>,
-    /// Where clients come by TLS, if they can.
+    /// The address for TLS clients, if any.
     pub tls_address: Option<SocketAddr>,
-    /// Where HTTP is spoken by TLS, if it is.
+    /// The HTTPS address, if any.
     pub https_address: Option<SocketAddr>,
-    /// The number of the next connection.
+    /// The next client id.
     pub next_client: AtomicU64,
-    /// What it has done so far.
+    /// The counters of `INFO`.
     pub stats: Stats,
-    /// Merges here that changed something.
+    /// The number of merges at this node that changed something.
     pub merges: AtomicU64,
     pub(crate) incarnation: AtomicU32,
     pub(crate) cluster: Mutex<Cluster>,
     pub(crate) view: RwLock<Arc<View>>,
-    /// Are there partitions of which no owner answers?
+    /// Whether some partition has no reachable owner.
     pub(crate) has_orphans: AtomicBool,
     pub(crate) inboxes: Vec<UnboundedSender<ToWorker>>,
-    /// Per worker, whether too much waits for its disk.
+    /// Per worker, whether its disk backlog is over the limit.
     pub(crate) busy: Vec<AtomicBool>,
     pub(crate) scrubs: Scrubs,
     pub(crate) tasks: tasks::Tasks,
@@ -148,16 +148,16 @@ pub struct Node {
     pub(crate) _lock: Option<File>,
 }
 
-/// A started node: it runs until the process ends.
+/// A started node. It runs until the process exits.
 pub struct Running {
     /// The node.
     pub node: Arc<Node>,
-    /// Where clients reach it.
+    /// The address at which it accepts clients.
     pub client_address: SocketAddr,
 }
 
 impl Node {
-    /// How many workers it has.
+    /// Returns the number of workers.
     #[must_use]
     pub fn workers(&self) -> usize {
         self.inboxes.len()
@@ -169,19 +169,19 @@ impl Node {
         Incarnation(self.incarnation.load(Ordering::SeqCst))
     }
 
-    /// The current picture of the cluster.
+    /// Returns the current view of the cluster.
     #[must_use]
     pub fn view(&self) -> Arc<View> {
         Arc::clone(&self.view.read().unwrap_or_else(PoisonError::into_inner))
     }
 
-    /// Does an owner of the partition answer?
+    /// Returns whether an owner of the partition is reachable.
     #[must_use]
     pub fn sees_owner(&self, partition: PartitionId) -> bool {
         !self.has_orphans.load(Ordering::Relaxed) || self.view().coordinator(partition).is_some()
     }
 
-    /// May something have to be asked before a command that decides by what is there?
+    /// Returns whether a conditional command may have to read from other nodes first.
     #[must_use]
     pub fn asks_first(&self) -> bool {
         self.config.conditional_quorum.get() > 0 || self.has_orphans.load(Ordering::Relaxed)
@@ -190,30 +190,31 @@ impl Node {
     /// Sends a worker a message.
     pub fn tell(&self, worker: usize, message: ToWorker) {
         if let Some(inbox) = self.inboxes.get(worker) {
-            // A worker ends only with the process.
+            // A worker exits only with the process.
             let _ = inbox.send(message);
         }
     }
 
-    /// Tells the replica cores of all workers.
+    /// Sends an event to the replica core of every worker.
     pub(crate) fn tell_all(&self, event: &Event) {
         (0..self.workers()).for_each(|worker| self.tell(worker, ToWorker::Event(event.clone())));
     }
 
-    /// Too much waits for a worker's disk, or does not any more.
+    /// Records whether a worker's disk backlog is over the limit.
     pub(crate) fn set_busy(&self, worker: usize, is_busy: bool) {
         if let Some(busy) = self.busy.get(worker) {
             busy.store(is_busy, Ordering::Relaxed);
         }
     }
 
-    /// Does too much wait for some worker's disk?
+    /// Returns whether any worker's disk backlog is over the limit.
     #[must_use]
     pub fn is_busy(&self) -> bool {
         self.busy.iter().any(|busy| busy.load(Ordering::Relaxed))
     }
 
-    /// May nobody from there ask? Without a password only this machine may, unless the operator has said otherwise.
+    /// Returns whether clients from this address are refused. Without a password or `--unprotected`, only loopback is
+    /// allowed.
     #[must_use]
     pub fn is_closed_to(&self, from: IpAddr) -> bool {
         self.acl.is_open() && !self.options.unprotected && !from.to_canonical().is_loopback()
@@ -229,17 +230,17 @@ impl Node {
         let mut cluster = self.cluster.lock().unwrap_or_else(PoisonError::into_inner);
         let mut actions = Vec::new();
         work(&mut cluster, self.now_ms(), &mut actions);
-        // Carried out under the lock, so that pictures reach every worker in one order.
+        // Executed under the lock, so that every worker receives views in the same order.
         for action in actions {
             match action {
-                // What it has told them stays true.
+                // Do not undo the notice that this node is leaving.
                 ClusterAction::Send(_, Gossip::Beat { hears_you: true, .. }) if self.drain.is_leaving() => {}
                 ClusterAction::Send(to, gossip) => self.peers.send(to, &PeerFrame::Gossip(gossip)),
                 ClusterAction::Connect(node, address) => self.peers.connect(node, address, self.now_ms()),
                 ClusterAction::View(view) => self.publish_view(view, cluster.decisions()),
                 ClusterAction::Reincarnate(incarnation) => self.reincarnate(Some(incarnation)),
                 ClusterAction::SharedOut(plan) => tracing::info!(
-                    "placement is automatic: a layout is committed in which each of {} members owns up to {} partitions",
+                    "placement is automatic: committed a layout in which each of {} members owns up to {} partitions",
                     plan.load.len(),
                     plan.load.values().map(|(_, owned)| *owned).max().unwrap_or(0),
                 ),
@@ -264,18 +265,18 @@ impl Node {
         }
     }
 
-    /// Looks at the membership machine.
+    /// Reads the membership state machine.
     pub(crate) fn cluster<T>(&self, look: impl FnOnce(&Cluster) -> T) -> T {
         look(&self.cluster.lock().unwrap_or_else(PoisonError::into_inner))
     }
 
-    /// Has it yet to find the cluster that it is to join? Until then it stays on disk what it was: whoever gives the place
-    /// of nobody starts it as before.
+    /// Returns whether the node has yet to find the cluster that it is joining. Until then its state on disk is
+    /// unchanged, so that a wrong `--join` address does no harm.
     pub(crate) fn is_yet_to_join(&self) -> bool {
         self.view().members.are_yet_to_join()
     }
 
-    /// Returns when the member list, with the layouts in it, is on disk.
+    /// Writes the member list, with its layouts, and waits until it is on disk.
     pub(crate) fn keep_members(&self) {
         if self.is_yet_to_join() {
             return;
@@ -286,7 +287,7 @@ impl Node {
         self.save_metadata(|plate| plate.members = Some(members));
     }
 
-    /// Returns when what the cluster has decided is on disk.
+    /// Writes the cluster metadata and waits until it is on disk.
     pub(crate) fn keep_decisions(&self) {
         if self.is_yet_to_join() {
             return;
@@ -295,7 +296,7 @@ impl Node {
         self.cluster(|cluster| self.disk.put_and_wait(DECISIONS, identity::encode(cluster.decisions())));
     }
 
-    /// Changes what stands about the node outside its records; it is on disk when this returns.
+    /// Changes the node file and waits until it is on disk.
     pub(crate) fn save_metadata(&self, how: impl FnOnce(&mut NodeMetadata)) {
         let kept = self.node_file.as_ref().map_or(Ok(()), |node_file| node_file.change(how));
         if let Err(why) = kept {
@@ -329,20 +330,20 @@ impl Node {
     fn tell_who_answers(&self, before: &View, now: &View) {
         for (other, _) in now.members.current().filter(|(other, _)| **other != self.id) {
             match (before.alive.contains(other), now.alive.contains(other)) {
-                (true, false) => tracing::warn!("{} does not answer any more", now.name(*other)),
-                (false, true) => tracing::info!("{} answers", now.name(*other)),
+                (true, false) => tracing::warn!("{} is unreachable", now.name(*other)),
+                (false, true) => tracing::info!("{} is reachable", now.name(*other)),
                 _ => {}
             }
         }
     }
 
-    /// Takes a later incarnation, puts it on disk, and has every worker mint under it: the one that the member list
-    /// says, if it says one.
+    /// Starts a later incarnation, saves it, and has every worker mint under it. Uses the member list's incarnation if
+    /// that is later.
     pub(crate) fn reincarnate(&self, listed: Option<Incarnation>) {
         let next = Identity { node: self.id, incarnation: self.incarnation() }.next();
         let incarnation = listed.filter(|listed| *listed > self.incarnation()).unwrap_or(next.incarnation);
         tracing::warn!(
-            "this run of the node ends, as others know more of it than its own disk, or it has written so much: it goes on as incarnation {}",
+            "starting incarnation {}: peers hold writes from this node that its disk lacks, or its dot counter reached the rollover limit",
             incarnation.0
         );
         let next = Identity { incarnation, ..next };
@@ -354,7 +355,7 @@ impl Node {
         }
     }
 
-    /// Tells subscribers on all nodes; says how many this one has.
+    /// Publishes to the subscribers of all nodes. Returns the number of receivers at this node.
     pub(crate) fn publish_everywhere(&self, topic: Topic, channel: &[u8], message: &[u8]) -> usize {
         for other in self.view().alive.iter().filter(|other| **other != self.id) {
             self.peers.send(*other, &PeerFrame::Publish(topic, channel.to_vec(), message.to_vec()));

@@ -1,4 +1,4 @@
-//! Links between nodes: each node dials every other and sends on those connections; what it hears comes in on the ones
+//! Links between nodes. Each node dials every other and sends on those connections; it receives on the connections that
 //! the others dialled.
 
 mod after_send;
@@ -44,28 +44,26 @@ pub use crate::node::faults::set_faults;
 #[doc(hidden)]
 pub use credit::CreditGuard as Owed;
 
-/// What is passed on to another node and is no longer than this arrives in order; beyond it, what was sent later may
-/// overtake it, or it what was sent before.
+/// Forwarded commands up to this size arrive in order. A larger one may overtake others or be overtaken.
 pub const IN_ORDER_BYTES: usize = lane::BULK_BYTES / 2;
 
 pub(crate) const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(2);
 pub(crate) const REDIAL_TIME: Duration = Duration::from_millis(200);
-/// How often the same refusal is said.
+/// How often the same refusal is logged.
 pub(crate) const SAY_AGAIN_TIME: Duration = Duration::from_secs(60);
-/// How long a node is refused before it believes it.
+/// How long a refusal must persist before the node accepts it.
 pub(crate) const REFUSED_TIME: Duration = Duration::from_millis(REFUSED_MS);
 
-/// How often both ends of a connection say that they are there.
+/// The heartbeat period of both ends of a connection.
 const HEARTBEAT_TIME: Duration = Duration::from_millis(SILENCE_MS);
-/// After so many that did not come a connection is given up: what lies between two nodes may keep it open and pass
-/// nothing on. A node that was only stopped for some seconds keeps its connections.
+/// A connection is closed after this many missed heartbeats, because a middlebox may keep it open and forward nothing.
+/// A node that is stopped for a few seconds keeps its connections.
 const MISSED_HEARTBEATS: u32 = 6;
 pub(crate) const SILENT_TIME: Duration = Duration::from_millis(MISSED_HEARTBEATS as u64 * SILENCE_MS);
-/// After how long a silence of its system a peer's connection is given up: one that has lost its power says nothing,
-/// and what was sent to it would be sent again and again, for minutes.
+/// The TCP user timeout. A peer that lost power sends nothing, and the kernel would retransmit to it for minutes.
 const VANISHED_TIME: Duration = Duration::from_millis(4 * SILENCE_MS);
 
-/// Sets what all connections between nodes have in common.
+/// Sets the socket options of all peer connections.
 pub(crate) fn tune(stream: &TcpStream) -> std::io::Result<()> {
     stream.set_nodelay(true)?;
     let socket = SockRef::from(stream);
@@ -90,7 +88,7 @@ impl Link {
     }
 }
 
-/// What a node is sent that can do this: the frame as it is, another in its place, or nothing.
+/// Adapts a frame to a peer's capabilities: returns the frame, a substitute, or `None`.
 fn understood(frame: &PeerFrame, theirs: Capabilities) -> Option<Cow<'_, PeerFrame>> {
     match frame {
         PeerFrame::Core(message) => message.understood(theirs).map(|understood| match understood {
@@ -105,7 +103,7 @@ fn understood(frame: &PeerFrame, theirs: Capabilities) -> Option<Cow<'_, PeerFra
 /// The links of a node.
 pub struct Peers {
     me: NodeId,
-    /// What was refused and dropped.
+    /// Counts of refused connections and dropped frames.
     pub counters: Counters,
     pub(crate) links: RwLock<BTreeMap<NodeId, Link>>,
     pub(crate) after_send: AfterSend,
@@ -114,14 +112,14 @@ pub struct Peers {
     pub(crate) faults: RwLock<Faults>,
     faults_set: Mutex<HashMap<u64, usize>>,
     chance: AtomicU64,
-    /// Has this node dialled itself, by another address than its own, and not noticed yet?
+    /// Set if this node has dialled itself under another address and the dialler has not noticed yet.
     pub(crate) met_itself: AtomicBool,
-    /// Who says that this node must not go on.
+    /// The peers that object to this node's membership.
     objectors: Mutex<BTreeSet<NodeId>>,
     pub(crate) complaints: Complaints,
-    /// Strangers choose what they are complained of for: they take no room from what is said of members.
+    /// Warnings about non-members are limited separately, so that they cannot crowd out those about members.
     pub(crate) complaints_of_strangers: Complaints,
-    /// Connections of nodes that are no members.
+    /// Limits connections from non-members.
     pub(crate) guests: Semaphore,
 }
 
@@ -145,7 +143,7 @@ impl Peers {
         }
     }
 
-    /// Another node says whether this one may go on.
+    /// Records whether a peer objects to this node's membership.
     pub(crate) fn note_objection(&self, by: NodeId, objects: bool) {
         let mut objectors = self.objectors.lock().unwrap_or_else(PoisonError::into_inner);
         if objects {
@@ -155,12 +153,12 @@ impl Peers {
         }
     }
 
-    /// Does another node say that this one must not go on? It ends soon, unless that was a mistake.
+    /// Returns whether a peer objects to this node's membership. If the objection persists, the node exits.
     pub(crate) fn is_objected_to(&self) -> bool {
         !self.objectors.lock().unwrap_or_else(PoisonError::into_inner).is_empty()
     }
 
-    /// Keeps a link to a node at an address - but if it talks, at the one where it says that it listens.
+    /// Keeps a link to a node. If the node is connected to this one, its advertised address replaces `address`.
     pub(crate) fn connect(&self, node: NodeId, address: SocketAddr, now_ms: u64) {
         let address = self.with_callers(|callers| callers.address(node, now_ms)).unwrap_or(address);
         let links = self.links.read().unwrap_or_else(PoisonError::into_inner);
@@ -169,7 +167,7 @@ impl Peers {
         }
     }
 
-    /// A node talks that listens at this address: what is meant for it goes there from now on.
+    /// Moves the link to a node to the address that it now advertises.
     pub(crate) fn follow(&self, node: NodeId, address: SocketAddr) {
         let links = self.links.read().unwrap_or_else(PoisonError::into_inner);
         if links.get(&node).is_some_and(|link| link.address != address) {
@@ -177,7 +175,7 @@ impl Peers {
         }
     }
 
-    /// Sends a frame if there is a link and no fault forbids it; else it is lost, as on any network.
+    /// Sends a frame. It is lost if there is no link or an injected fault drops it.
     pub fn send(&self, to: NodeId, frame: &PeerFrame) {
         let faults = self.faults.read().unwrap_or_else(PoisonError::into_inner);
         if faults.separate(self.me, to) || self.is_dropped(faults.drop_percent) {
@@ -186,12 +184,12 @@ impl Peers {
         self.enqueue(to, frame, Duration::from_millis(faults.delay_ms.into()));
     }
 
-    /// Does something once what was sent so far has left the process, as far as the other ends take it.
+    /// Runs `work` once the frames sent so far have left the process, as far as the peers accept them.
     pub(crate) fn after_sending(&self, work: impl FnOnce() + Send + 'static) {
         self.after_send.push(work);
     }
 
-    /// Sends a frame whatever faults are in force.
+    /// Sends a frame, ignoring injected faults.
     pub(crate) fn send_at_once(&self, to: NodeId, frame: &PeerFrame) {
         self.enqueue(to, frame, Duration::ZERO);
     }
@@ -205,12 +203,12 @@ impl Peers {
     fn enqueue(&self, to: NodeId, frame: &PeerFrame, delay: Duration) {
         let links = self.links.read().unwrap_or_else(PoisonError::into_inner);
         let Some(link) = links.get(&to) else { return };
-        // Without a link nobody knows what the other can do, and nothing is sent.
+        // Without a connection the peer's capabilities are unknown, and nothing is sent.
         let Some(understood) = understood(frame, link.requests.capabilities()) else { return };
         let bytes = encode(&*understood);
         let len = bytes.len();
         if len > FRAME_BYTES {
-            // It would cost the link, again and again.
+            // The peer would close the link at every attempt.
             return tracing::error!(
                 "a message of {len} bytes to {to} is over the limit of {FRAME_BYTES} and was not sent"
             );
@@ -220,7 +218,7 @@ impl Peers {
         }
     }
 
-    /// Sends a frame to every node there is a link to, whatever faults are in force; says how many.
+    /// Sends a frame on every link, ignoring injected faults. Returns the number of links.
     pub(crate) fn send_all(&self, frame: &PeerFrame) -> usize {
         let links = self.links.read().unwrap_or_else(PoisonError::into_inner);
         let nodes: Vec<NodeId> = links.keys().copied().collect();
@@ -229,14 +227,14 @@ impl Peers {
         nodes.len()
     }
 
-    /// Does every connected node have these capabilities?
+    /// Returns whether every connected node has these capabilities.
     pub(crate) fn all_have(&self, wanted: Capabilities) -> bool {
         let links = self.links.read().unwrap_or_else(PoisonError::into_inner);
         let mut known = links.values().map(|link| link.requests.capabilities());
         known.all(|theirs| theirs == Capabilities::default() || theirs.has(wanted))
     }
 
-    /// How many bytes wait for other nodes, in all queues.
+    /// Returns the bytes queued for all peers.
     #[must_use]
     pub fn queued_bytes(&self) -> usize {
         let links = self.links.read().unwrap_or_else(PoisonError::into_inner);
@@ -249,12 +247,12 @@ impl Peers {
         self.faults.read().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    /// Does a fault forbid to hear this node?
+    /// Returns whether an injected netsplit separates this node from `other`.
     pub(crate) fn is_cut_from(&self, other: NodeId) -> bool {
         self.faults.read().unwrap_or_else(PoisonError::into_inner).separate(self.me, other)
     }
 
-    /// A number nobody else has.
+    /// Returns a number that is unique in this process.
     pub(crate) fn next_number(&self) -> u64 {
         self.chance.fetch_add(1, Ordering::Relaxed)
     }
@@ -268,5 +266,5 @@ impl Peers {
     }
 }
 
-/// So many connections of nodes that are no members (yet) are kept, and for so long.
+/// The maximum number of connections from nodes that are not members (yet).
 pub(crate) const GUESTS: usize = 1_024;

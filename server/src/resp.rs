@@ -1,20 +1,18 @@
-//! The wire: requests in, replies out, in the Redis serialization protocol.
+//! The Redis serialization protocol (RESP): request parsing and reply encoding.
 //!
-//! [`Scanner`] finds the next request in a connection's read buffer; [`Reply`]
-//! is what a command answers, and knows its bytes in RESP2 and in RESP3.
+//! [`Scanner`] finds the next request in a connection's read buffer. [`Reply`] is the result of a command, and encodes
+//! itself in RESP2 or RESP3.
 //!
-//! **Invariant.** What a peer sends costs time linear in the bytes it really
-//! sent and memory within a small factor of them, however they are cut into
-//! reads and whatever lengths they announce. Nothing here recurses over input.
+//! **Invariant.** Parsing takes time linear in the bytes actually received, and memory within a small factor of them,
+//! however they are split into reads and whatever lengths they announce. Nothing here recurses over input.
 //!
-//! Why requests are not read with the `redis-protocol` crate, which serves
-//! this project as test oracle, as client, and for key slots: requests never
-//! nest, while a decoder of frames has to nest, so 32 KB of `*1\r\n` run it out
-//! of stack, which aborts the process instead of closing one connection; it
-//! reads a partial frame again from its first byte at every call, which makes
-//! one long command quadratic in its number of reads; and it knows neither
-//! inline commands, nor limits, nor the error texts that Redis' own clients
-//! and tests look for.
+//! The project uses the `redis-protocol` crate as a test oracle, as a client and for key slots, but not to parse
+//! requests:
+//!
+//! - Requests never nest, but its frame decoder recurses, so 32 KB of `*1\r\n` overflow the stack and abort the
+//! process.
+//! - It parses a partial frame from the start at every call, so a long command is quadratic in its number of reads.
+//! - It lacks inline commands, limits, and the error texts that Redis's clients and tests expect.
 
 mod cursor;
 mod double;

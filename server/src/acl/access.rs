@@ -1,13 +1,13 @@
-//! What a command needs to be permitted, and why it was denied.
+//! The permissions that a command needs, and the reasons for denying it.
 
 use crate::acl::catalog::{Catalog, CommandId};
 
-/// What is done with a key, or may be.
+/// A kind of access to a key, needed or granted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Access(u8);
 
 impl Access {
-    /// It is only looked whether it is there, or how much there is.
+    /// Only checks existence or size.
     pub(crate) const NONE: Self = Self(0);
     pub(crate) const READ: Self = Self(1);
     pub(crate) const WRITE: Self = Self(2);
@@ -22,22 +22,22 @@ impl Access {
     }
 }
 
-/// What a command needs to be permitted.
+/// The permissions that a command needs.
 #[derive(Default)]
 pub(crate) struct Wanted<'a> {
-    /// The command, or the subcommand; nothing for what everybody may do.
+    /// The command or subcommand; `None` if every user may run it.
     pub(crate) command: Option<CommandId>,
-    /// Its keys, and what is done with each.
+    /// Its keys, each with the access that it needs.
     pub(crate) keys: Vec<(&'a [u8], Access)>,
-    /// It may meet any key.
+    /// Set if the command may touch any key.
     pub(crate) every_key: Option<Access>,
     /// Its channels.
     pub(crate) channels: Vec<&'a [u8]>,
-    /// They are patterns: each must be one that the rights name, letter by letter.
+    /// The channels are patterns: each must equal one of the user's patterns literally.
     pub(crate) channels_are_patterns: bool,
 }
 
-/// What is in the way.
+/// The command, key or channel that was denied.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Denied {
     Command(CommandId),
@@ -46,7 +46,7 @@ pub(crate) enum Denied {
 }
 
 impl Denied {
-    /// The word of ACL LOG.
+    /// The `reason` field of `ACL LOG`.
     pub(crate) fn reason(&self) -> &'static str {
         match self {
             Denied::Command(_) => "command",
@@ -55,7 +55,7 @@ impl Denied {
         }
     }
 
-    /// The greater, the nearer to being permitted.
+    /// Ranks denials: a higher one got further through the checks.
     pub(super) fn rank(&self) -> u8 {
         match self {
             Denied::Command(_) => 0,
@@ -64,7 +64,7 @@ impl Denied {
         }
     }
 
-    /// What was refused.
+    /// The name of the denied command, key or channel.
     pub(crate) fn object(&self) -> String {
         match self {
             Denied::Command(id) => Catalog::get().name(*id).to_owned(),
@@ -72,7 +72,7 @@ impl Denied {
         }
     }
 
-    /// What a client is told.
+    /// The error for a client.
     pub(crate) fn to_client(&self) -> String {
         match self {
             Denied::Command(_) => {
@@ -87,7 +87,7 @@ impl Denied {
         }
     }
 
-    /// What a script is told.
+    /// The error for a script.
     pub(crate) fn to_script(&self) -> String {
         let what = match self {
             Denied::Command(_) => "run this command or subcommand",
@@ -97,7 +97,7 @@ impl Denied {
         format!("ERR The user executing the script can't {what}")
     }
 
-    /// What a transaction is told whose commands were permitted when they were gathered.
+    /// The error for a transaction whose commands were permitted when they were queued.
     pub(crate) fn to_transaction(&self) -> String {
         let what = match self {
             Denied::Command(_) => "execute the command or subcommand",
@@ -110,7 +110,7 @@ impl Denied {
         )
     }
 
-    /// What ACL DRYRUN says.
+    /// The reply of `ACL DRYRUN`.
     pub(crate) fn to_dry_run(&self) -> String {
         let object = self.object();
         match self {

@@ -1,10 +1,9 @@
-//! Commands and subcommands as rights name them: each has a number, and the categories it belongs to.
+//! The commands and subcommands that ACL rules can name, each with an id and its categories.
 
 use std::collections::HashMap;
 use std::sync::OnceLock;
 
-/// The categories, in the order in which ACL CAT has them; a command's are bits in this order. The last one is of our
-/// own.
+/// The categories in the order of `ACL CAT`, which is also their bit order. The last is specific to Dotted.
 pub(crate) const CATEGORIES: &[&str] = &[
     "keyspace",
     "read",
@@ -38,12 +37,12 @@ pub(super) const MAX_COMMANDS: usize = 1_024;
 
 static CATALOG: OnceLock<Catalog> = OnceLock::new();
 
-/// All that rights can name.
+/// Every command and subcommand that a rule can name.
 #[derive(Default)]
 pub(crate) struct Catalog {
     names: Vec<String>,
     categories: Vec<u32>,
-    /// Of each command that has subcommands, where theirs begin and end.
+    /// The id range of each command's subcommands.
     within: HashMap<CommandId, (CommandId, CommandId)>,
     ids: HashMap<String, CommandId>,
 }
@@ -84,7 +83,7 @@ impl Catalog {
         self.categories.push(bits(categories));
     }
 
-    /// The number of `command` or `command|subcommand`, in small letters.
+    /// Returns the id of a lower-case `command` or `command|subcommand`.
     pub(crate) fn find(&self, name: &str) -> Option<CommandId> {
         self.ids.get(name).copied()
     }
@@ -95,18 +94,18 @@ impl Catalog {
         self.find(&command.to_ascii_lowercase()).unwrap_or(CommandId::MAX)
     }
 
-    /// What it is called.
+    /// Returns a command's name.
     pub(crate) fn name(&self, id: CommandId) -> &str {
         self.names.get(usize::from(id)).map_or("", String::as_str)
     }
 
-    /// The numbers of its subcommands.
+    /// Returns the ids of a command's subcommands.
     pub(crate) fn within(&self, id: CommandId) -> std::ops::Range<CommandId> {
         let (first, behind) = self.within.get(&id).copied().unwrap_or((0, 0));
         first..behind
     }
 
-    /// Everything that belongs to a category. Of a command with subcommands only these count, as in Redis.
+    /// Returns the commands in a category. As in Redis, a command with subcommands is represented only by them.
     pub(crate) fn of_category(&self, category: usize) -> impl Iterator<Item = CommandId> + '_ {
         (0..self.names.len() as CommandId).filter(move |id| self.categories[usize::from(*id)] & (1 << category) != 0)
     }

@@ -1,9 +1,8 @@
-//! Which commands somebody may carry out: everything or nothing to begin with, and then rule upon rule, as they were
-//! said.
+//! The set of commands that a selector allows: all or none, modified by rules in order.
 
 use super::catalog::{CATEGORIES, Catalog, CommandId, MAX_COMMANDS, category};
 
-/// What Redis 7 has and is nothing here: rules about them are taken, so that its files of users are, and change nothing.
+/// Redis 7 commands that Dotted lacks. Rules about them are accepted and ignored, so that Redis ACL files load.
 const IN_REDIS_ONLY: [&str; 15] = [
     "debug",
     "failover",
@@ -22,28 +21,28 @@ const IN_REDIS_ONLY: [&str; 15] = [
     "xsetid",
 ];
 
-/// What a rule is about.
+/// The target of a rule.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum What {
     Category(usize),
     Command(CommandId),
 }
 
-/// Where rules begin, and what each does.
+/// The effect of a rule, or of the base that rules modify.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Effect {
     Allow,
     Forbid,
 }
 
-/// Why there is no such rule.
+/// The reason a rule is invalid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum NoRule {
     Unknown,
     FirstArgument,
 }
 
-/// The commands, each as a bit, and the rules that led there.
+/// A bit set of allowed commands, and the rules that produced it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Commands {
     base: Effect,
@@ -52,13 +51,13 @@ pub(super) struct Commands {
 }
 
 impl Commands {
-    /// All of them, those of later releases among them, or none.
+    /// Allows all commands, including those of later releases, or none.
     pub(super) fn new(base: Effect) -> Self {
         let word = if base == Effect::Allow { u64::MAX } else { 0 };
         Self { base, rules: Vec::new(), bits: vec![word; MAX_COMMANDS / 64] }
     }
 
-    /// Everything there is, and nothing is taken from it.
+    /// Returns whether every command is allowed.
     pub(super) fn is_all(&self) -> bool {
         self.base == Effect::Allow && self.rules.iter().all(|(effect, _)| *effect == Effect::Allow)
     }
@@ -101,7 +100,7 @@ impl Commands {
             What::Command(id) => {
                 self.set(id, effect);
                 catalog.within(id).for_each(|sub| self.set(sub, effect));
-                // What was said of it, or of its subcommands, does not count any more.
+                // The new rule supersedes earlier rules about the command and its subcommands.
                 let within = catalog.within(id);
                 self.rules
                     .retain(|(_, said)| *said != what && !matches!(said, What::Command(sub) if within.contains(sub)));

@@ -1,5 +1,5 @@
-//! The file of users (`--aclfile`): a line per user, `user <name> <rule> ..`, as Redis has it. Lines that begin with
-//! `#` are left out.
+//! The ACL file (`--aclfile`): one `user <name> <rule> ..` line per user, as in Redis. Lines that start with `#` are
+//! ignored.
 
 use std::collections::BTreeMap;
 use std::io::{self, Write as _};
@@ -9,7 +9,7 @@ use std::sync::Arc;
 use crate::acl::user::{Definition, User};
 use crate::os::files;
 
-/// What a file has; if a line is wrong, what is wrong, line by line, and nothing else.
+/// Parses the file. If any line is invalid, returns the errors of all invalid lines.
 pub(super) fn read(path: &Path) -> Result<BTreeMap<String, Definition>, String> {
     let place = path.display();
     let text = files::read_text(path).map_err(|why| format!("Error loading ACLs, opening file '{place}': {why}"))?;
@@ -39,7 +39,7 @@ fn user(line: &[u8]) -> Result<(String, Definition), String> {
     let [b"user", name, rules @ ..] = &words[..] else {
         return Err("should start with user keyword followed by the username.".to_owned());
     };
-    let name = std::str::from_utf8(name).map_err(|_| "the username is no UTF-8.")?;
+    let name = std::str::from_utf8(name).map_err(|_| "the username is not valid UTF-8.")?;
     let mut definition = Definition::default();
     definition
         .apply_all(rules)
@@ -47,7 +47,7 @@ fn user(line: &[u8]) -> Result<(String, Definition), String> {
     Ok((name.to_owned(), definition))
 }
 
-/// Replaces the file as a whole; whoever could read it can, and a new one is for its owner alone.
+/// Replaces the file atomically and keeps its mode. A new file is readable only by its owner.
 pub(super) fn write(path: &Path, users: &[Arc<User>]) -> io::Result<()> {
     let draft = path.with_extension("acl-new");
     let mut file = files::create_private(&draft)?;

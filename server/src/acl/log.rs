@@ -1,4 +1,4 @@
-//! ACL LOG: who was refused what, the last first; the same again within a minute is counted.
+//! `ACL LOG`: denied commands and logins, newest first. Repeats within a minute are counted in one entry.
 
 use std::collections::VecDeque;
 use std::sync::{Mutex, PoisonError};
@@ -7,19 +7,19 @@ use std::time::{Duration, Instant};
 use crate::os::clock::wall_ms;
 use crate::resp::Reply;
 
-/// What is the same within this time is one entry.
+/// Identical denials within this time share an entry.
 const SAME: Duration = Duration::from_secs(60);
-/// How much of a name is kept.
+/// Names are truncated to this length.
 const OBJECT_BYTES: usize = 128;
 
-/// Where it happened.
+/// The context in which a command was denied.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Occasion {
     /// A command of a client.
     TopLevel,
-    /// One that is gathered, or was, by MULTI.
+    /// A command that is being queued by `MULTI`, or was.
     Transaction,
-    /// One of a script.
+    /// A command of a script.
     Script,
 }
 
@@ -61,7 +61,7 @@ impl AclLog {
         work(&mut self.0.lock().unwrap_or_else(PoisonError::into_inner))
     }
 
-    /// Somebody was refused something.
+    /// Records a denial.
     pub(crate) fn note(
         &self,
         reason: &'static str,
@@ -95,7 +95,7 @@ impl AclLog {
         self.with(|entries| entries.latest.clear());
     }
 
-    /// So many of the latest.
+    /// Returns the newest `count` entries.
     pub(crate) fn latest(&self, count: usize) -> Vec<Reply> {
         self.with(|entries| entries.latest.iter().take(count).map(Entry::describe).collect())
     }

@@ -1,19 +1,19 @@
-//! Patterns of keys, with what may be done to those that match, and of channels.
+//! Key patterns, each with the access that it grants, and channel patterns.
 
 use crate::acl::access::Access;
 use crate::glob;
 
-/// How many patterns of a kind a selector takes.
+/// The maximum number of key patterns, or of channel patterns, in a selector.
 const PATTERNS: usize = 4_096;
 
-/// Which names are meant: all, or those like one of the patterns.
+/// A set of names: all, or those that match a pattern.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Patterns {
     is_all: bool,
     like: Vec<(Vec<u8>, Access)>,
 }
 
-/// Why a pattern is not taken.
+/// The reason a pattern is rejected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum NoPattern {
     /// Everything is allowed already.
@@ -47,22 +47,22 @@ impl Patterns {
         Ok(())
     }
 
-    /// May this be done to it?
+    /// Returns whether a pattern grants this access to the name.
     pub(super) fn match_name(&self, name: &[u8], access: Access) -> bool {
         self.is_all || self.like.iter().any(|(pattern, may)| may.covers(access) && glob::matches(pattern, name))
     }
 
-    /// Is it one of the patterns, letter by letter?
+    /// Returns whether this exact pattern is granted.
     pub(super) fn have(&self, pattern: &[u8]) -> bool {
         self.is_all || self.like.iter().any(|(known, _)| known == pattern)
     }
 
-    /// May everything be read?
+    /// Returns whether this access is granted to every name.
     pub(super) fn cover_all(&self, access: Access) -> bool {
         self.is_all || self.like.iter().any(|(pattern, may)| may.covers(access) && pattern == b"*")
     }
 
-    /// The patterns, each behind its sign.
+    /// Formats the patterns as rules, each with its prefix.
     pub(super) fn describe(&self, sign: &str) -> Vec<u8> {
         if self.is_all {
             return [sign.as_bytes(), b"*"].concat();

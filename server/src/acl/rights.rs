@@ -1,25 +1,25 @@
-//! What somebody may do, and what a command needs.
+//! A user's permissions, and the check of a command against them.
 
 use crate::acl::access::{Denied, Wanted};
 use crate::acl::selector::Selector;
 use crate::acl::user::Definition;
 
-/// What somebody may do.
+/// A user's permissions: a command is allowed if any one selector allows it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Rights(pub(super) Vec<Selector>);
 
 impl Rights {
-    /// Everything.
+    /// Unrestricted rights.
     pub(super) fn all() -> Self {
         Self(vec![Selector::all()])
     }
 
-    /// Is that everything?
+    /// Returns whether the rights are unrestricted.
     pub(super) fn is_all(&self) -> bool {
         self.0.iter().any(Selector::is_all)
     }
 
-    /// May he do that?
+    /// Checks a command. If it is denied, returns the denial of the selector that came closest.
     pub(crate) fn permit(&self, wanted: &Wanted<'_>) -> Result<(), Denied> {
         let mut nearest: Option<(usize, Denied)> = None;
         for selector in &self.0 {
@@ -36,7 +36,7 @@ impl Rights {
         Err(nearest.map_or(Denied::Command(wanted.command.unwrap_or(0)), |(_, denied)| denied))
     }
 
-    /// As rules that make them: for another node, whose users are others.
+    /// Formats the rights as rules, for another node, which has different users.
     pub(crate) fn describe(&self) -> Vec<u8> {
         let parts = self.0.iter().enumerate().map(|(place, selector)| match place {
             0 => selector.describe(),
@@ -45,7 +45,7 @@ impl Rights {
         parts.collect::<Vec<_>>().join(&b' ')
     }
 
-    /// From such rules; nothing if they are not understood here.
+    /// Parses such rules. Returns `None` if this node does not understand them.
     pub(crate) fn parse(rules: &[u8]) -> Option<Self> {
         let words: Vec<&[u8]> = rules.split(|byte| *byte == b' ').collect();
         let mut definition = Definition::default();

@@ -1,11 +1,11 @@
-//! A selector: commands, keys and channels that belong together. A user has one, and perhaps further ones in
-//! parentheses; what any of them permits is permitted.
+//! A selector: one set of allowed commands, keys and channels. A user has a root selector and optionally more in
+//! parentheses. A command is allowed if any of them allows it.
 
 use crate::acl::access::{Access, Denied, Wanted};
 use crate::acl::commands::{Commands, Effect, NoRule};
 use crate::acl::patterns::{NoPattern, Patterns};
 
-/// Why a rule is not taken, in the words of Redis.
+/// The errors for invalid rules, worded as in Redis.
 pub(super) const SYNTAX: &str = "Syntax error";
 const UNKNOWN: &str = "Unknown command or category name in ACL";
 const FIRST_ARGUMENT: &str = "Allowing first-arg of a subcommand is not supported";
@@ -13,7 +13,7 @@ const VOID_KEY: &str = "Adding a pattern after the * pattern (or the 'allkeys' f
     Try 'resetkeys' to start with an empty list of patterns";
 const VOID_CHANNEL: &str = "Adding a pattern after the * pattern (or the 'allchannels' flag) is not valid and does not have any \
     effect. Try 'resetchannels' to start with an empty list of channels";
-const TOO_MANY: &str = "These are more patterns than a user can have";
+const TOO_MANY: &str = "Too many patterns for one user";
 
 /// The selector.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -40,7 +40,7 @@ impl Selector {
         self.commands.is_all() && self.keys.is_all() && self.channels.is_all()
     }
 
-    /// One rule.
+    /// Applies one rule.
     pub(super) fn apply(&mut self, rule: &[u8]) -> Result<(), &'static str> {
         let is_blank = |byte: &u8| byte.is_ascii_whitespace() || *byte == 0;
         match rule.to_ascii_lowercase().as_slice() {
@@ -84,13 +84,13 @@ impl Selector {
         }
     }
 
-    /// Does it permit that? If not, what is in the way, and in which place of its kind.
+    /// Checks a command. A denial comes with the index of the offending key or channel.
     pub(super) fn permit(&self, wanted: &Wanted<'_>) -> Result<(), (usize, Denied)> {
         if let Some(id) = wanted.command.filter(|id| !self.commands.allows(*id)) {
             return Err((0, Denied::Command(id)));
         }
         if let Some(access) = wanted.every_key.filter(|access| !self.keys.cover_all(*access)) {
-            debug_assert!(access != Access::NONE, "what does nothing with keys needs none");
+            debug_assert!(access != Access::NONE, "a command that may touch any key must read or write");
             return Err((0, Denied::Key(b"*".to_vec())));
         }
         let refused = wanted.keys.iter().enumerate().find(|(_, (key, access))| !self.keys.match_name(key, *access));
@@ -107,7 +107,7 @@ impl Selector {
         }
     }
 
-    /// Its parts as ACL GETUSER has them.
+    /// Returns the fields of `ACL GETUSER`.
     pub(super) fn parts(&self) -> [(&'static str, Vec<u8>); 3] {
         [
             ("commands", self.commands.describe().into_bytes()),
@@ -116,7 +116,7 @@ impl Selector {
         ]
     }
 
-    /// As rules that make it.
+    /// Formats the selector as rules.
     pub(super) fn describe(&self) -> Vec<u8> {
         let [(_, commands), (_, keys), (_, channels)] = self.parts();
         let reset = if self.channels.is_all() { &b""[..] } else { b"resetchannels" };

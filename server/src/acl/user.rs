@@ -1,4 +1,4 @@
-//! A user: may he come in, by which passwords, and what may he do?
+//! An ACL user: its enabled flag, passwords and permissions.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock, PoisonError, RwLock};
@@ -9,34 +9,34 @@ use super::rights::Rights;
 use super::selector::{SYNTAX, Selector};
 use crate::acl::DEFAULT;
 
-/// How many passwords a user may have, and selectors.
+/// The maximum number of passwords, and of selectors, per user.
 const PASSWORDS: usize = 128;
 const SELECTORS: usize = 128;
 
-/// The SHA-256 of a password, as files have it.
+/// The SHA-256 of a password in hex, as in ACL files.
 fn hash(password: &[u8]) -> String {
     Sha256::digest(password).iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
-/// Says nothing by the time it takes of how much was right.
+/// Compares in a time that does not reveal how many bytes match.
 fn equal_in_constant_time(x: &[u8], y: &[u8]) -> bool {
     let differs = x.iter().zip(y).fold(0, |differs, (x, y)| differs | (x ^ y));
     x.len() == y.len() && differs == 0
 }
 
-/// All that is said of a user.
+/// The settings of a user.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Definition {
     is_on: bool,
     takes_any_password: bool,
     passwords: Vec<String>,
-    /// What was said of payloads: shown, and nothing else, for what is restored here is looked through in any case.
+    /// The `sanitize-payload` flag. It is only displayed, because `RESTORE` always validates.
     payload: Option<&'static str>,
     pub(super) rights: Rights,
 }
 
 impl Default for Definition {
-    /// Somebody new: he may not come in, and may do nothing.
+    /// A new user: disabled, with no permissions.
     fn default() -> Self {
         let rights = Rights(vec![Selector::default()]);
         Self { is_on: false, takes_any_password: false, passwords: Vec::new(), payload: None, rights }
@@ -44,7 +44,7 @@ impl Default for Definition {
 }
 
 impl Definition {
-    /// Whoever comes, and everything.
+    /// An enabled user with no password and all permissions.
     pub(super) fn of_everybody() -> Self {
         Self { is_on: true, takes_any_password: true, rights: Rights::all(), ..Self::default() }
     }
@@ -53,25 +53,25 @@ impl Definition {
         (self.takes_any_password, self.passwords) = (false, vec![hash(password)]);
     }
 
-    /// May whoever comes be this one?
+    /// Returns whether any client can log in as this user.
     pub(super) fn is_open(&self) -> bool {
         self.is_on && self.takes_any_password
     }
 
-    /// Does AUTH with a password alone make no sense for want of one?
+    /// Returns whether the user is `nopass`, which makes `AUTH <password>` an error.
     pub(crate) fn takes_any_password(&self) -> bool {
         self.takes_any_password
     }
 
     pub(super) fn admits(&self, password: &[u8]) -> bool {
         let given = hash(password);
-        // All of them, so that the time says nothing either.
+        // Compare with every password, so that the time reveals nothing.
         let known = self.passwords.iter().filter(|known| equal_in_constant_time(known.as_bytes(), given.as_bytes()));
         let is_known = known.count() > 0;
         self.is_on && (self.takes_any_password || is_known)
     }
 
-    /// Rules in their order; what is in parentheses may be spread over several. Says which is none, and why.
+    /// Applies rules in order. A selector in parentheses may span several. The error names the invalid rule.
     pub(super) fn apply_all(&mut self, rules: &[&[u8]]) -> Result<(), String> {
         for rule in merged(rules)? {
             let text = String::from_utf8_lossy(&rule);
@@ -103,12 +103,12 @@ impl Definition {
             Some((b'!', sum)) => self.forget(&checked(sum)?),
             Some((b'(', rest)) => {
                 let rules = rest.strip_suffix(b")").ok_or(SYNTAX)?;
-                // Read again from a file, it would end there.
+                // An inner `)` would end the selector when it is read back from a file.
                 if rules.contains(&b')') {
                     return Err(SYNTAX);
                 }
                 if self.rights.0.len() > SELECTORS {
-                    return Err("These are more selectors than a user can have");
+                    return Err("Too many selectors for one user");
                 }
                 let mut selector = Selector::default();
                 let words = rules.split(|byte| *byte == b' ').filter(|word| !word.is_empty());
@@ -126,7 +126,7 @@ impl Definition {
             return Ok(());
         }
         if self.passwords.len() >= PASSWORDS {
-            return Err("These are more passwords than a user can have");
+            return Err("Too many passwords for one user");
         }
         self.passwords.push(sum);
         Ok(())
@@ -150,12 +150,12 @@ impl Definition {
         &self.passwords
     }
 
-    /// What he may do, in parts: the first is his, further ones were given in parentheses.
+    /// Returns the fields of each selector, the root selector first.
     pub(crate) fn selectors(&self) -> impl Iterator<Item = [(&'static str, Vec<u8>); 3]> + '_ {
         self.rights.0.iter().map(Selector::parts)
     }
 
-    /// As rules that make him.
+    /// Formats the definition as rules.
     fn describe(&self) -> Vec<u8> {
         let mut words: Vec<Vec<u8>> = self.flags().into_iter().map(|flag| flag.as_bytes().to_vec()).collect();
         words.extend(self.passwords.iter().map(|sum| format!("#{sum}").into_bytes()));
@@ -170,7 +170,7 @@ fn checked(sum: &[u8]) -> Result<String, &'static str> {
     if is_sum { Ok(String::from_utf8_lossy(sum).into_owned()) } else { Err(why) }
 }
 
-/// Rules with what is in parentheses as one.
+/// Joins the rules inside parentheses into one.
 fn merged(rules: &[&[u8]]) -> Result<Vec<Vec<u8>>, String> {
     let (mut merged, mut open): (Vec<Vec<u8>>, Option<Vec<u8>>) = (Vec::new(), None);
     let mut began: &[u8] = b"";
@@ -197,7 +197,7 @@ fn merged(rules: &[&[u8]]) -> Result<Vec<Vec<u8>>, String> {
     }
 }
 
-/// A user, as sessions hold him: what he may do can change meanwhile.
+/// An ACL user, shared by its sessions. Its permissions can change while they hold it.
 #[derive(Debug)]
 pub struct User {
     name: String,
@@ -211,24 +211,24 @@ impl User {
         Self { name: name.to_owned(), may_do_all, definition: RwLock::new(Arc::new(definition)) }
     }
 
-    /// Somebody of another node, with the rights that came along.
+    /// Creates a stand-alone user from the rights that came with a forwarded command.
     pub(crate) fn with_rights(name: &str, rights: Rights) -> Arc<Self> {
         Arc::new(Self::new(name, Definition { rights, ..Definition::default() }))
     }
 
-    /// Who may do everything: whoever a node itself asks for.
+    /// Returns the unrestricted user for the node's own requests.
     pub(crate) fn anybody() -> Arc<Self> {
         static ANYBODY: OnceLock<Arc<User>> = OnceLock::new();
         Arc::clone(ANYBODY.get_or_init(|| Arc::new(Self::new(DEFAULT, Definition::of_everybody()))))
     }
 
-    /// What he is called.
+    /// Returns the user's name.
     #[must_use]
     pub fn name(&self) -> &str {
         &self.name
     }
 
-    /// May he do everything? If so, nothing else need be asked.
+    /// Returns whether the user is unrestricted, in which case no other check is needed.
     pub(crate) fn may_do_all(&self) -> bool {
         self.may_do_all.load(Ordering::Relaxed)
     }
@@ -243,7 +243,7 @@ impl User {
         *place = Arc::new(definition);
     }
 
-    /// What he may do.
+    /// Returns the user's permissions.
     pub(crate) fn rights(&self) -> Rights {
         self.definition().rights.clone()
     }

@@ -1,5 +1,5 @@
-//! How many commands of clients are under way at one worker. Beyond some, connections wait for their turn before more is
-//! read of them: what has begun has to end in its time, and what a client has yet to hand over has not.
+//! Admission control. Above the in-flight limit the worker stops reading from sockets, so that admitted commands can
+//! meet their timeouts.
 
 use std::cell::Cell;
 use std::rc::Rc;
@@ -7,83 +7,82 @@ use std::time::{Duration, Instant};
 
 use tokio::sync::Notify;
 
-/// How many commands may be under way: enough to keep the disk and other nodes busy, and few enough to be answered long
-/// before `--timeout-ms`.
+/// The in-flight limit: enough to keep the disk and peers busy, and few enough to finish well within `--timeout-ms`.
 const COMMANDS: usize = 1_024;
 
-/// How many of them one connection may have while others wait.
+/// The in-flight limit of one connection while others wait.
 const SHARE: usize = 64;
 
-/// How many bytes the values may have that commands under way have read, and cannot answer yet: how large one is, is
-/// known once it is looked at.
+/// The limit on bytes that in-flight commands have read but cannot return yet. A value's size is known only once it is
+/// read.
 pub const HELD_BYTES: usize = 64 * 1024 * 1024;
 
-/// A worker ticks so often,
+/// The worker's tick period.
 const TICK: Duration = Duration::from_millis(replica::TICK_MS);
 
-/// and is behind if it does so much later.
+/// A worker that ticks this much late is behind.
 const LATE: Duration = Duration::from_millis(10);
 
-/// The commands under way.
+/// The commands in flight at one worker.
 #[derive(Debug, Default)]
 pub struct Admission {
     under_way: Cell<usize>,
     bytes: Cell<usize>,
     waiting: Cell<usize>,
     room: Notify,
-    /// How long commands have taken of late that asked replicas.
+    /// The moving average latency of commands that query replicas.
     usual: Cell<Duration>,
-    /// When the worker has last done something at the time that it was due for.
+    /// The time of the worker's last punctual tick.
     on_time: Cell<Option<Instant>>,
 }
 
 impl Admission {
-    /// A command has asked replicas, and had their answers after so long.
+    /// Records the latency of a command that queried replicas.
     pub fn note(&self, took: Duration) {
         self.usual.set((self.usual.get() * 15 + took) / 16);
     }
 
-    /// The worker ticks, so long after it should have.
+    /// Records a worker tick and how late it was.
     pub fn tick(&self, now: Instant, late: Duration) {
         if late < LATE {
             self.on_time.set(Some(now));
         }
     }
 
-    /// Could it be that things have waited here? There is much to do, or the process was stopped.
+    /// Returns whether input may have waited, because the worker is overloaded or the process was stopped.
     #[must_use]
     pub fn is_late(&self, now: Instant) -> bool {
         let was_on_time = |on_time| now.saturating_duration_since(on_time) <= TICK + LATE;
         self.waiting.get() > 0 || !self.on_time.get().is_some_and(was_on_time)
     }
 
-    /// How long a command that begins now is going to take, if it asks replicas.
+    /// Returns the expected latency of a command that queries replicas.
     #[must_use]
     pub fn expected(&self) -> Duration {
         self.usual.get()
     }
 
-    /// May another command begin, of a connection that has so many under way?
+    /// Returns whether a connection with `own` commands in flight may start another.
     #[must_use]
     pub fn has_room(&self, own: usize) -> bool {
         self.bytes.get() < HELD_BYTES && self.under_way.get() < COMMANDS && (own < SHARE || self.waiting.get() == 0)
     }
 
-    /// What is read and cannot be answered yet has so many bytes now.
+    /// Sets the number of bytes that pending reads hold.
     pub fn holds(&self, bytes: usize) {
         if self.bytes.replace(bytes) >= HELD_BYTES {
             self.let_in();
         }
     }
 
-    /// One begins; it is under way until this is dropped.
+    /// Admits a command. It is in flight until the [`Turn`] is dropped.
     #[must_use]
     pub fn enter(self: &Rc<Self>) -> Turn {
         self.under_way.set(self.under_way.get() + 1);
         Turn(Rc::clone(self))
     }
 
-    /// Waits until there may be room. Whoever goes on lets the next one follow: it may have nothing to begin.
+    /// Waits until there may be room. Each waiter wakes the next, because it may have no command to start.
     pub async fn room(&self) {
         {
             let _waits = Waits::new(&self.waiting);
@@ -99,7 +98,7 @@ impl Admission {
     }
 }
 
-/// The turn of one command.
+/// The admission of one command, released on drop.
 #[derive(Debug)]
 pub struct Turn(Rc<Admission>);
 
@@ -111,14 +110,14 @@ impl Drop for Turn {
 }
 
 impl Turn {
-    /// Whose turn it is among.
+    /// Returns the admission control that issued this turn.
     #[must_use]
     pub fn crowd(&self) -> &Admission {
         &self.0
     }
 }
 
-/// One more waits, until this is dropped.
+/// Counts one waiting connection until dropped.
 struct Waits<'c>(&'c Cell<usize>);
 
 impl<'c> Waits<'c> {

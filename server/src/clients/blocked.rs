@@ -1,8 +1,8 @@
-//! Clients that wait for keys to change.
+//! Blocked clients, which wait for keys to change.
 //!
-//! Those who only look are all woken. Those who take (`BLPOP`) stand in line, one for each key and kind of element, and may take
-//! only where there are more elements than clients before them. A change wakes the first, who calls as many as there is
-//! something for.
+//! A change wakes all clients that only read. Clients that pop (`BLPOP`) queue per key and element kind, and may pop
+//! only if there are more elements than clients ahead of them. A change wakes the first, which wakes as many others as
+//! there are elements for.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::atomic::{AtomicU8, AtomicUsize, Ordering};
@@ -17,43 +17,43 @@ use crate::resp::Reply;
 #[derive(Debug, Default)]
 struct Sleeper {
     wake: Notify,
-    /// What it has been told by another client: to wait on.
+    /// Set by `CLIENT UNBLOCK`; 0 while it should keep waiting.
     told: AtomicU8,
 }
 
-/// That its time is over.
+/// Unblocked as if it had timed out.
 const OVER: u8 = 1;
-/// That it is let go.
+/// Unblocked with an error.
 const LET_GO: u8 = 2;
 
-/// Where a client stands at each of its keys: what it takes (nothing if it only looks), and how many came before it.
+/// A client's queue position: the kind that it pops (`None` if it only reads), and its arrival number.
 type Place = (Option<CellKind>, u64);
 
 #[derive(Debug, Default)]
 struct Sleepers {
     by_key: HashMap<Vec<u8>, BTreeMap<Place, Arc<Sleeper>>>,
     arrivals: u64,
-    /// By the numbers of their connections.
+    /// By client id.
     by_client: HashMap<u64, Arc<Sleeper>>,
 }
 
 impl Sleepers {
-    /// Who waits for elements of this kind in a key, or only looks at it; the longest waiting first.
+    /// Returns the clients that pop this kind from a key, or only read it, longest waiting first.
     fn line(&self, key: &[u8], takes: Option<CellKind>) -> impl Iterator<Item = &Arc<Sleeper>> {
         let line = self.by_key.get(key).into_iter().flat_map(move |all| all.range((takes, 0)..=(takes, u64::MAX)));
         line.map(|(_, sleeper)| sleeper)
     }
 }
 
-/// Who waits for which keys of this node.
+/// The blocked clients of this node, by key.
 #[derive(Debug, Default)]
 pub struct WaitingClients {
     sleepers: Mutex<Sleepers>,
-    /// How many there are: most writes look no further.
+    /// The number of blocked clients. Most writes check only this.
     count: AtomicUsize,
 }
 
-/// One client that waits, until this is dropped.
+/// The registration of one blocked client, removed on drop.
 #[derive(Debug)]
 pub struct Waiting<'w> {
     all: &'w WaitingClients,
@@ -68,7 +68,7 @@ impl WaitingClients {
         work(&mut self.sleepers.lock().unwrap_or_else(PoisonError::into_inner))
     }
 
-    /// The client of this connection waits for these keys; if it takes from them, behind those that wait already.
+    /// Blocks a client on these keys. A client that pops queues behind those already waiting.
     pub fn enter(&self, keys: &[Vec<u8>], client: u64, takes: Option<CellKind>) -> Waiting<'_> {
         let sleeper = Arc::<Sleeper>::default();
         let place = self.with(|all| {
@@ -84,7 +84,7 @@ impl WaitingClients {
         Waiting { all: self, keys: keys.to_vec(), client, place, sleeper }
     }
 
-    /// Lets a client go: as if its time was over, or `with_error`. Says whether it waited.
+    /// Unblocks a client, as if it had timed out or `with_error`. Returns whether it was blocked.
     pub fn let_go(&self, client: u64, with_error: bool) -> bool {
         let sleeper = self.with(|all| all.by_client.get(&client).cloned());
         sleeper.is_some_and(|sleeper| {
@@ -94,19 +94,19 @@ impl WaitingClients {
         })
     }
 
-    /// How many clients wait.
+    /// Returns the number of blocked clients.
     #[must_use]
     pub fn count(&self) -> usize {
         self.count.load(Ordering::SeqCst)
     }
 
-    /// Is one of so many elements of a key left for somebody who does not wait yet?
+    /// Returns whether a key has more elements than queued clients, which leaves one for a new client.
     #[must_use]
     pub fn leave_one(&self, key: &[u8], kind: CellKind, elements: usize) -> bool {
         self.count() < elements || self.with(|all| all.line(key, Some(kind)).take(elements).count() < elements)
     }
 
-    /// Wakes whoever looks at keys that a batch changes, and the first of each line.
+    /// Wakes the readers of the keys that a batch changes, and the first client of each queue.
     pub fn wake(&self, batch: &Batch) {
         if self.count() > 0 {
             self.with(|all| {
@@ -120,12 +120,12 @@ impl WaitingClients {
 }
 
 impl Waiting<'_> {
-    /// One of the keys has changed, or the client is let go.
+    /// Waits until one of the keys changes or the client is unblocked.
     pub async fn changed(&self) {
         self.sleeper.wake.notified().await;
     }
 
-    /// Is one of so many elements of a key for this client? The first in line calls the others for whom there is one.
+    /// Returns whether this client may pop one of a key's `elements`. The first in the queue wakes the others that may.
     #[must_use]
     pub fn has_turn(&self, key: &[u8], elements: usize) -> bool {
         self.all.with(|all| {
@@ -134,14 +134,14 @@ impl Waiting<'_> {
             match place {
                 Some(0) => served().skip(1).for_each(|sleeper| sleeper.wake.notify_one()),
                 Some(_) => {}
-                // Of a key that this node does not own, the first has not heard.
+                // The first client is not notified of changes to a key that this node does not own.
                 None => served().take(1).for_each(|sleeper| sleeper.wake.notify_one()),
             }
             place.is_some()
         })
     }
 
-    /// What the client is answered with if it was let go: this, or an error.
+    /// Returns the reply if the client was unblocked: `with` for a timeout, or an error.
     #[must_use]
     pub fn is_let_go(&self, with: Reply) -> Option<Reply> {
         match self.sleeper.told.load(Ordering::SeqCst) {
@@ -162,7 +162,7 @@ impl Drop for Waiting<'_> {
                         all.by_key.remove(key);
                     }
                 }
-                // What it has left is the next one's.
+                // Any remaining elements go to the next client.
                 if let Some(next) = self.place.0.and_then(|kind| all.line(key, Some(kind)).next()) {
                     next.wake.notify_one();
                 }

@@ -1,6 +1,6 @@
-//! MONITOR: every command that clients send to this node, as it is begun, in Redis' words.
+//! `MONITOR`: streams every client command at this node as it starts, in Redis's format.
 //!
-//! While nobody monitors, a command costs one load of an atomic.
+//! Without monitors, a command costs one atomic load.
 
 use std::fmt::Write as _;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -12,10 +12,11 @@ use bytes::Bytes;
 use crate::clients::Client;
 use crate::clients::pubsub::Subscriber;
 
-/// So much is shown of a word: a large value would else be copied, several times as large, and push out who monitors.
+/// Arguments are truncated to this length. Escaping makes a large value several times larger, which would overflow the
+/// monitor's queue.
 const WORD_BYTES: usize = 1_024;
 
-/// Who monitors.
+/// The clients that run `MONITOR`.
 #[derive(Debug, Default)]
 pub struct Monitors {
     all: Mutex<Vec<Monitor>>,
@@ -36,7 +37,7 @@ impl Monitors {
         result
     }
 
-    /// Does anybody?
+    /// Returns whether any client is monitoring.
     #[must_use]
     pub fn are_there(&self) -> bool {
         self.count.load(Ordering::Relaxed) > 0
@@ -46,15 +47,15 @@ impl Monitors {
         self.with(|all| all.push(Monitor { subscriber: subscriber.clone(), client: Arc::clone(client) }));
     }
 
-    /// A connection has ended, or has enough.
+    /// Removes a monitor.
     pub(crate) fn forget(&self, id: u64) {
         if self.are_there() {
             self.with(|all| all.retain(|monitor| monitor.client.id != id));
         }
     }
 
-    /// Shows a command to all of them. Who is too far behind to be told of it is let go, so that none believes to have
-    /// seen all.
+    /// Sends a command to all monitors. A monitor whose queue is full is disconnected, so that none misses a command
+    /// silently.
     pub(crate) fn show<'a>(&self, from: &str, words: impl Iterator<Item = &'a [u8]>) {
         let line = Bytes::from(line(from, words));
         self.with(|all| {

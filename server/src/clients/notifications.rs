@@ -1,9 +1,9 @@
-//! Keyspace notifications: what happens to keys, for whoever follows `__keyspace@0__:<key>` or
-//! `__keyevent@0__:<event>`.
+//! The event classes of keyspace notifications, and the current `notify-keyspace-events` setting.
 //!
-//! As in a Redis Cluster each node tells of what it does itself: a write is told of by the node that coordinates its
-//! key, a merge by every node that merges; with the flag `C` the subscribers of all nodes are told of writes. While nobody has asked for them (`notify-keyspace-events`), a write costs
-//! one load of an atomic.
+//! Events go to `__keyspace@0__:<key>` and `__keyevent@0__:<event>`; `node/notify.rs` publishes them. As in Redis
+//! Cluster, each node reports its own work: the coordinator reports a write, and every node that merges reports the
+//! merge. With the flag `C`, writes are reported to the subscribers of all nodes. While notifications are off, a write
+//! costs one atomic load.
 
 use std::sync::atomic::{AtomicU16, Ordering};
 
@@ -44,42 +44,42 @@ pub(crate) const EVENTS: &[(Flag, &[&str])] = &[
     (CONCURRENCY, &["sibling", "merged", "resolved"]),
 ];
 
-/// What is told, as far as it was asked for.
+/// The enabled classes of keyspace notifications.
 #[derive(Debug, Default)]
 pub struct Notifications(AtomicU16);
 
 impl Notifications {
-    /// From the start on.
+    /// Creates the setting with its initial flags.
     #[must_use]
     pub fn new(flags: Flags) -> Self {
         Self(AtomicU16::new(flags.0))
     }
 
-    /// What is asked for.
+    /// Returns the current flags.
     #[must_use]
     pub fn flags(&self) -> Flags {
         Flags(self.0.load(Ordering::Relaxed))
     }
 
-    /// From now on.
+    /// Replaces the flags.
     pub fn ask_for(&self, flags: Flags) {
         self.0.store(flags.0, Ordering::Relaxed);
     }
 
-    /// Is anything asked for?
+    /// Returns whether any flag is set.
     #[must_use]
     pub fn are_wanted(&self) -> bool {
         self.0.load(Ordering::Relaxed) > 0
     }
 
-    /// The key, if it is to be told of should there be none.
+    /// Returns a copy of the key if `keymiss` events are enabled.
     #[must_use]
     pub fn if_missed(&self, key: &[u8]) -> Option<Vec<u8>> {
         self.flags().has(MISS).then(|| key.to_vec())
     }
 }
 
-/// The event of this name.
+/// Returns the static name of a known event.
 #[must_use]
 pub fn event(name: &str) -> Option<&'static str> {
     EVENTS.iter().flat_map(|(_, names)| names.iter()).find(|known| **known == name).copied()

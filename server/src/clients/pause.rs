@@ -1,5 +1,4 @@
-//! For a while this node carries out nothing that clients send, or nothing that writes: because of CLIENT PAUSE, or since
-//! another node says that it must not go on.
+//! Pauses all client commands, or only writes: for `CLIENT PAUSE`, or because a peer objects to this node's membership.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, PoisonError};
@@ -8,16 +7,16 @@ use std::time::{Duration, Instant};
 use tokio::sync::Notify;
 use tokio::time::sleep_until;
 
-/// What waits.
+/// The commands that a pause holds back.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Paused {
     /// Commands that write.
     Writes,
-    /// All.
+    /// All commands.
     Everything,
 }
 
-/// Whether clients wait, and until when.
+/// The pause state of a node.
 #[derive(Debug, Default)]
 pub struct Pause {
     is_on: AtomicBool,
@@ -31,7 +30,7 @@ impl Pause {
         work(&mut self.until.lock().unwrap_or_else(PoisonError::into_inner))
     }
 
-    /// Clients wait from now on. Of two pauses the longer one holds, and the one that holds up more.
+    /// Starts a pause. Overlapping pauses combine to the later end and the stricter mode.
     pub fn begin(&self, time: Duration, what: Paused) {
         let Some(end) = Instant::now().checked_add(time) else { return };
         self.with(|until| {
@@ -41,13 +40,13 @@ impl Pause {
         });
     }
 
-    /// They go on.
+    /// Ends the pause.
     pub fn end(&self) {
         self.with(|until| *until = None);
         self.ended.notify_waiters();
     }
 
-    /// All wait from now on, or not any more, whatever CLIENT PAUSE says.
+    /// Stops or resumes all commands, regardless of `CLIENT PAUSE`.
     pub fn stop(&self, stops: bool) {
         if self.is_stopped.swap(stops, Ordering::Relaxed) != stops {
             self.is_on.store(true, Ordering::Relaxed);
@@ -55,13 +54,13 @@ impl Pause {
         }
     }
 
-    /// Do all wait for longer than any CLIENT PAUSE?
+    /// Returns whether all commands are stopped, regardless of `CLIENT PAUSE`.
     #[must_use]
     pub fn is_stopped(&self) -> bool {
         self.is_stopped.load(Ordering::Relaxed)
     }
 
-    /// What waits, if anything does. One load of an atomic while nothing does.
+    /// Returns the commands that are paused, if any. Costs one atomic load while there is no pause.
     #[must_use]
     pub fn holds(&self) -> Option<Paused> {
         if !self.is_on.load(Ordering::Relaxed) {
@@ -74,7 +73,7 @@ impl Pause {
         })
     }
 
-    /// Waits until clients may go on, or something about the pause has changed.
+    /// Waits until the pause ends or changes.
     pub async fn over(&self) {
         let ended = self.ended.notified();
         match self.with(|until| *until) {

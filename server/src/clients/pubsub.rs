@@ -1,4 +1,4 @@
-//! Publish and subscribe: messages reach every node of the cluster; channels of merges are each node's own.
+//! Publish and subscribe. Messages reach every node of the cluster; the merge channels are local to each node.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -11,38 +11,38 @@ use tokio::sync::mpsc::{Receiver, Sender, channel};
 use crate::glob;
 use crate::resp::Reply;
 
-/// How many bytes of text may wait for a connection; what comes then is lost to it.
+/// The limit on bytes queued for a connection. Further messages to it are dropped.
 const BACKLOG_BYTES: usize = 32 * 1024 * 1024;
-/// The same, of messages without text.
+/// The limit on queued messages, which bounds empty ones.
 const BACKLOG_MESSAGES: usize = BACKLOG_BYTES / size_of::<Delivery>();
 
-/// Something that is told a connection beside its replies.
+/// A push message for a connection.
 #[derive(Clone, Debug)]
 pub struct Delivery {
     what: What,
-    /// What waits for the connection, this among it.
+    /// The bytes queued for the connection, including this message.
     waiting_bytes: Arc<AtomicUsize>,
 }
 
 #[derive(Clone, Debug)]
 enum What {
-    /// A message to the followers of a channel.
+    /// A pub/sub message.
     Message { topic: Topic, pattern: Option<Bytes>, channel: Bytes, payload: Bytes },
-    /// What it has read of a key, or of all of them, is void.
+    /// Invalidates a cached key, or all keys.
     Void(Option<Bytes>),
-    /// Nobody is there any more who was to be told what is void.
+    /// The client that was to receive invalidations has disconnected.
     RedirectionBroken(u64),
-    /// For whoever monitors.
+    /// A line for `MONITOR`.
     Line(Bytes),
 }
 
 impl Delivery {
-    /// What was read of a key is void; of all of them, if none is named.
+    /// Creates an invalidation of one key, or of all keys.
     pub(crate) fn void(key: Option<&[u8]>, waiting_bytes: Arc<AtomicUsize>) -> Self {
         Self { what: What::Void(key.map(Bytes::copy_from_slice)), waiting_bytes }
     }
 
-    /// The connection of this number is gone, which was to be told.
+    /// Creates the notice that client `to`, the target of invalidations, has disconnected.
     pub(crate) fn redirection_broken(to: u64, waiting_bytes: Arc<AtomicUsize>) -> Self {
         Self { what: What::RedirectionBroken(to), waiting_bytes }
     }
@@ -58,7 +58,7 @@ impl Delivery {
         }
     }
 
-    /// As RESP3 has it.
+    /// Converts it to a RESP3 push.
     pub(crate) fn into_reply(self) -> Reply {
         self.waiting_bytes.fetch_sub(self.bytes(), Ordering::Relaxed);
         let items = match self.what {
@@ -76,7 +76,7 @@ impl Delivery {
         Reply::Push(items)
     }
 
-    /// As RESP2 has it, where what is void is a message to those who follow a channel of that.
+    /// Converts it for RESP2, where an invalidation is a message to the subscribers of `__redis__:invalidate`.
     pub(crate) fn into_plain_reply(self, follows_void: impl FnOnce() -> bool) -> Option<Reply> {
         match self.what {
             What::Message { .. } | What::Line(_) => Some(self.into_reply()),
@@ -94,10 +94,10 @@ fn voided(key: Option<Bytes>) -> Reply {
     key.map_or(Reply::NullArray, |key| Reply::Array(vec![Reply::Bulk(key)]))
 }
 
-/// The receiving end of a connection.
+/// The receiving end of a connection's push queue.
 pub type Messages = Receiver<Delivery>;
 
-/// The sending end of a connection.
+/// The sending end of a connection's push queue.
 #[derive(Clone, Debug)]
 pub struct Subscriber {
     id: u64,
@@ -111,17 +111,17 @@ impl Subscriber {
         (Self { id, queue, waiting_bytes: Arc::default() }, messages)
     }
 
-    /// How much waits for it.
+    /// Returns the queued bytes.
     pub(crate) fn waiting_bytes(&self) -> u64 {
         self.waiting_bytes.load(Ordering::Relaxed) as u64
     }
 
-    /// Hands it a line of MONITOR; says whether there was room.
+    /// Queues a `MONITOR` line and returns whether there was room.
     pub(crate) fn deliver_line(&self, line: Bytes) -> bool {
         self.send(|waiting_bytes| Delivery { what: What::Line(line), waiting_bytes })
     }
 
-    /// Tells it something; false if it cannot take it.
+    /// Queues a message and returns whether there was room.
     pub(crate) fn send(&self, make: impl FnOnce(Arc<AtomicUsize>) -> Delivery) -> bool {
         let delivery = make(Arc::clone(&self.waiting_bytes));
         let bytes = delivery.bytes();
@@ -134,7 +134,7 @@ impl Subscriber {
     }
 }
 
-/// Who follows what.
+/// The subscriptions at this node.
 #[derive(Default)]
 pub struct PubSub {
     tables: Mutex<Tables>,
@@ -147,19 +147,19 @@ struct Tables {
     shards: HashMap<Vec<u8>, Vec<Subscriber>>,
 }
 
-/// A channel, or a pattern of channels.
+/// The kind of a subscription.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Topic {
     /// One channel.
     Channel,
     /// All channels that match.
     Pattern,
-    /// One channel of those that belong to a slot.
+    /// One shard channel, which belongs to a slot.
     Shard,
 }
 
 impl PubSub {
-    /// How many subscribers of this node would receive a message on the channel.
+    /// Returns the number of this node's subscribers that would receive a message on the channel.
     pub(crate) fn receivers(&self, topic: Topic, channel: &[u8]) -> usize {
         self.with(|tables| tables.subscribers(topic, channel).count())
     }
@@ -184,7 +184,7 @@ impl PubSub {
         });
     }
 
-    /// A connection has ended.
+    /// Removes all subscriptions of a connection.
     pub(crate) fn forget(&self, id: u64) {
         self.with(|tables| {
             for topic in [Topic::Channel, Topic::Pattern, Topic::Shard] {
@@ -196,7 +196,7 @@ impl PubSub {
         });
     }
 
-    /// What these connections follow.
+    /// Returns the subscriptions of these connections.
     pub(crate) fn followed_by(&self, ids: &HashSet<u64>) -> Vec<(u64, Topic, Vec<u8>)> {
         self.with(|tables| {
             let mut followed = Vec::new();
@@ -210,22 +210,22 @@ impl PubSub {
         })
     }
 
-    /// Does nobody here follow anything?
+    /// Returns whether this node has no channel or pattern subscriptions.
     pub(crate) fn is_idle(&self) -> bool {
         self.with(|tables| tables.channels.is_empty() && tables.patterns.is_empty())
     }
 
-    /// Channels that somebody here follows, and how many do.
+    /// Returns the subscribed channels and their subscriber counts.
     pub(crate) fn channels(&self, topic: Topic) -> Vec<(Vec<u8>, usize)> {
         self.with(|tables| tables.of(topic).iter().map(|(name, all)| (name.clone(), all.len())).collect())
     }
 
-    /// How many patterns are followed here.
+    /// Returns the number of subscribed patterns.
     pub(crate) fn patterns(&self) -> usize {
         self.with(|tables| tables.patterns.len())
     }
 
-    /// Hands a message to the subscribers of this node; says how many there were.
+    /// Delivers a message to this node's subscribers and returns how many received it.
     pub(crate) fn publish(&self, topic: Topic, channel: &[u8], payload: &[u8]) -> usize {
         let (name, payload) = (Bytes::copy_from_slice(channel), Bytes::copy_from_slice(payload));
         self.with(|tables| {
@@ -262,7 +262,7 @@ impl Tables {
     }
 }
 
-/// The channel on which connections of RESP2 are told.
+/// The channel on which RESP2 connections receive invalidations.
 pub(crate) const CHANNEL: &[u8] = b"__redis__:invalidate";
 
 #[cfg(test)]

@@ -1,9 +1,9 @@
-//! Client-side caching (CLIENT TRACKING): clients are told when keys change that they have read.
+//! Client-side caching (`CLIENT TRACKING`): sends clients an invalidation when a key that they have read changes.
 //!
-//! A node hears of a change when it applies one - a write, or what another owner has sent, a merge among them. So it
-//! can promise that for the keys it owns only: whatever else a client has read is told to be void right after the
-//! reply. The invariant: a key is in the table before it is read, so that no change is missed in between; and what
-//! changed while it was read is told again behind the reply.
+//! A node sees a change when it applies one: a write, or an update or merge from another owner. So it can track only
+//! the keys that it owns; any other key is invalidated right after the reply. Invariant: a key enters the table before
+//! it is read, so that no change is missed, and a key that changed during the read is invalidated again after the
+//! reply.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -14,20 +14,20 @@ use replica::{Batch, NodeId, PartitionId, View};
 use crate::clients::Client;
 use crate::clients::pubsub::Delivery;
 
-/// How many prefixes a client may follow.
+/// The maximum number of prefixes per client.
 pub(crate) const PREFIXES: usize = 1_024;
-/// So much is remembered of keys and of who has read them; the oldest are told to be void before there is more.
+/// The size limit of the table. Above it the oldest keys are invalidated.
 const REMEMBERED_BYTES: usize = 128 * 1024 * 1024;
-/// What one reader of a key counts for.
+/// The size charged for one reader of a key.
 const READER_BYTES: usize = 16;
-/// So many keys are looked through for readers that have gone, whenever one is remembered.
+/// Each newly tracked key sweeps this many keys for disconnected readers.
 const SWEPT_KEYS: usize = 2;
 
-/// Who has read what.
+/// The table of tracked keys and their readers.
 #[derive(Debug, Default)]
 pub struct Tracking {
     tables: Mutex<Tables>,
-    /// How many clients there are: where there is none, nothing is looked at.
+    /// The number of tracking clients. At 0 the table is skipped.
     count: AtomicUsize,
 }
 
@@ -35,39 +35,39 @@ pub struct Tracking {
 struct Tables {
     clients: HashMap<u64, Tracker>,
     keys: HashMap<Arc<[u8]>, Remembered>,
-    /// The keys as they came: the oldest goes first.
+    /// The keys in order of arrival, for evicting the oldest.
     turns: BTreeMap<u64, Arc<[u8]>>,
     next_turn: u64,
     bytes: usize,
-    /// How many keys have not been looked through since a client has gone.
+    /// The number of keys not swept since a client disconnected.
     unswept: usize,
     swept_turn: u64,
 }
 
-/// A key.
+/// A tracked key.
 #[derive(Debug)]
 struct Remembered {
     turn: u64,
     readers: HashSet<u64>,
 }
 
-/// A client that is told.
+/// A client with tracking on.
 #[derive(Debug)]
 struct Tracker {
     client: Arc<Client>,
-    /// Where it is told.
+    /// The client that receives its invalidations.
     inbox: Arc<Client>,
-    /// It is told of all keys that begin so, whether it has read them or not; none: of what it has read.
+    /// In broadcast mode, the prefixes whose keys it is notified of, whether it read them or not.
     prefixes: Option<Vec<Vec<u8>>>,
-    /// Is it told of its own writes, too?
+    /// Whether it is notified of its own writes.
     own: Own,
 }
 
-/// Whether a client is told of what it has written itself.
+/// Whether a client is notified of its own writes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Own {
     Told,
-    /// `NOLOOP`: not where this node has carried the write out.
+    /// `NOLOOP`: not of the writes that this node executed.
     Untold,
 }
 
@@ -76,19 +76,19 @@ impl Tracking {
         work(&mut self.tables.lock().unwrap_or_else(PoisonError::into_inner))
     }
 
-    /// How many clients are told.
+    /// Returns the number of tracking clients.
     #[must_use]
     pub fn count(&self) -> usize {
         self.count.load(Ordering::SeqCst)
     }
 
-    /// How many keys are remembered.
+    /// Returns the number of tracked keys.
     #[must_use]
     pub fn keys(&self) -> usize {
         self.with(|tables| tables.keys.len())
     }
 
-    /// A client is told from now on, at this inbox.
+    /// Turns tracking on for a client. Invalidations go to `inbox`.
     pub(crate) fn enter(&self, client: &Arc<Client>, inbox: Arc<Client>, prefixes: Option<Vec<Vec<u8>>>, own: Own) {
         self.with(|tables| {
             let tracker = Tracker { client: Arc::clone(client), inbox, prefixes, own };
@@ -97,7 +97,7 @@ impl Tracking {
         });
     }
 
-    /// A client is not told any more. What it has read is forgotten as it changes, or as others read.
+    /// Turns tracking off for a client. Its keys are removed lazily, as they change or as others read.
     pub(crate) fn leave(&self, id: u64) {
         if self.count() == 0 {
             return;
@@ -112,7 +112,7 @@ impl Tracking {
         });
     }
 
-    /// A client is about to read this; of more than so many keys, or bytes, the oldest are told to be void.
+    /// Tracks a key that a client is about to read. Above the key or byte limit, the oldest keys are invalidated.
     pub(crate) fn remember(&self, id: u64, key: &[u8], limit_keys: u64) {
         self.with(|tables| {
             tables.sweep();
@@ -125,12 +125,12 @@ impl Tracking {
         });
     }
 
-    /// Is what a client has read still as it was?
+    /// Returns whether the key is still tracked for the client, and so has not changed.
     pub(crate) fn remembers(&self, id: u64, key: &[u8]) -> bool {
         self.with(|tables| tables.keys.get(key).is_some_and(|known| known.readers.contains(&id)))
     }
 
-    /// Tells one client that a key is void.
+    /// Sends one client an invalidation of a key.
     pub(crate) fn tell(&self, id: u64, key: &[u8]) {
         self.with(|tables| {
             tables.keep_readers(key, |reader, _| reader != id);
@@ -140,12 +140,12 @@ impl Tracking {
         });
     }
 
-    /// Tells one client that everything is void.
+    /// Sends one client an invalidation of all keys.
     pub(crate) fn tell_of_all(&self, id: u64) {
         self.with(|tables| tables.clients.get(&id).into_iter().for_each(|tracker| tracker.tell(None)));
     }
 
-    /// Tells whoever has read what a batch changes, all of which one client may be known to have written.
+    /// Invalidates the keys that a batch changes. `writer` is the client that wrote all of them, if known.
     pub fn note(&self, batch: &Batch, writer: Option<u64>) {
         if self.count() > 0 {
             let changed: HashSet<&[u8]> = batch.keys().collect();
@@ -153,8 +153,8 @@ impl Tracking {
         }
     }
 
-    /// A node that has ceased to own something does not hear of all changes any more: everything is void, and whoever
-    /// follows prefixes has to begin anew.
+    /// Handles a view change. A node that stops owning a partition no longer sees all changes, so it invalidates all
+    /// keys and disconnects the clients in broadcast mode.
     pub(crate) fn own_others(&self, me: NodeId, before: &View, now: &View) {
         let serves = |view: &View, partition| view.replicas(partition).serving.contains(&me);
         let has_ceased = |partition| serves(before, partition) && !serves(now, partition);
@@ -176,7 +176,7 @@ impl Tracking {
 impl Tables {
     fn change(&mut self, key: &[u8], writer: Option<u64>) {
         let untold = writer.filter(|id| self.clients.get(id).is_some_and(|tracker| tracker.own == Own::Untold));
-        // It may keep what it has written, so it has to hear of the next change.
+        // The writer may cache what it wrote, so it must be notified of the next change.
         let keeps = untold.filter(|id| self.keys.get(key).is_some_and(|known| known.readers.contains(id)));
         if let Some(id) = keeps {
             self.keep_readers(key, |reader, _| reader != id);
@@ -208,7 +208,7 @@ impl Tables {
         self.bytes += if is_new { READER_BYTES } else { 0 };
     }
 
-    /// Forgets a key; says who has read it.
+    /// Removes a key and returns its readers.
     fn forget(&mut self, key: &[u8]) -> HashSet<u64> {
         let Some(Remembered { turn, readers }) = self.keys.remove(key) else { return HashSet::new() };
         self.turns.remove(&turn);
@@ -228,7 +228,7 @@ impl Tables {
         }
     }
 
-    /// Looks some keys through for readers that have gone: all at once would hold everybody up.
+    /// Sweeps a few keys for disconnected readers. A full sweep would stall the node.
     fn sweep(&mut self) {
         for _ in 0..SWEPT_KEYS.min(self.unswept) {
             self.unswept -= 1;
@@ -255,7 +255,7 @@ impl Tables {
 }
 
 impl Tracker {
-    /// Who cannot be told is let go: what it keeps would be wrong.
+    /// Sends an invalidation. A client that cannot be notified is disconnected, because its cache would go stale.
     fn tell(&self, key: Option<&[u8]>) {
         if self.inbox.inbox.send(|waiting| Delivery::void(key, waiting)) {
             return;

@@ -1,7 +1,7 @@
-//! Buckets: what requests of keys with a common prefix ask for if nobody says otherwise.
+//! Buckets: default request options for keys with a common prefix.
 //!
-//! The settings are [decisions](replica::Decisions) of the cluster: told to every node by gossip, kept on each node's
-//! disk, merged when a cut heals. This is what a node makes of them for its requests.
+//! The settings are [cluster metadata](replica::Decisions): gossiped to every node, stored on each disk, and merged
+//! after a netsplit. This module applies them to a node's requests.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, PoisonError, RwLock};
@@ -10,25 +10,25 @@ use replica::{Decisions, QuorumKind};
 
 use crate::keyspace::quorums::Quorums;
 
-/// How many there may be: each request looks for its own among them.
+/// The maximum number of buckets. Each request searches them for its own.
 pub const MAX_BUCKETS: usize = 256;
-/// The names under which buckets are decided begin so, followed by the prefix.
+/// The prefix of a bucket's name in the cluster metadata; the key prefix follows.
 const NAME: &[u8] = b"bucket:";
-/// The form of a decision.
+/// The encoding version.
 const VERSION: u8 = 1;
 
 /// One bucket.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Bucket {
-    /// What its keys begin with.
+    /// The prefix of its keys.
     pub prefix: Vec<u8>,
-    /// What their requests ask for.
+    /// The default options of requests for its keys.
     pub quorums: Quorums,
-    /// How many settings were decided at once; the strictest of each is what holds.
+    /// The number of concurrent settings. The strictest value of each option applies.
     pub siblings: usize,
 }
 
-/// The buckets of the cluster, as far as this node has heard.
+/// The cluster's buckets, as far as this node knows.
 #[derive(Debug, Default)]
 pub struct Buckets {
     are_there: AtomicBool,
@@ -37,20 +37,19 @@ pub struct Buckets {
 }
 
 impl Buckets {
-    /// All of them, the longest prefix first.
+    /// Returns all buckets, longest prefix first.
     #[must_use]
     pub fn all(&self) -> Arc<[Bucket]> {
         Arc::clone(&self.all.read().unwrap_or_else(PoisonError::into_inner))
     }
 
-    /// That of a key: the one with the longest prefix.
+    /// Returns the bucket with the longest prefix of the key.
     #[must_use]
     pub fn of(&self, key: &[u8]) -> Option<Bucket> {
         self.all().iter().find(|bucket| key.starts_with(&bucket.prefix)).cloned()
     }
 
-    /// What was chosen, and of the rest what the key's bucket asks for. One load of an atomic while there are no
-    /// buckets.
+    /// Fills the unset options from the key's bucket. Costs one atomic load while there are no buckets.
     #[must_use]
     pub fn fill_in(&self, chosen: Quorums, key: &[u8]) -> Quorums {
         if !self.are_there.load(Ordering::Relaxed) {
@@ -61,7 +60,7 @@ impl Buckets {
         bucket.map_or(chosen, |bucket| chosen.or(bucket.quorums))
     }
 
-    /// From now on these hold.
+    /// Replaces the buckets with those in the cluster metadata.
     pub(crate) fn live_by(&self, decisions: &Decisions) {
         let mut all: Vec<Bucket> = decisions.iter().filter_map(|(name, values)| bucket(name, values)).collect();
         all.sort_by_key(|bucket| std::cmp::Reverse(bucket.prefix.len()));
@@ -70,13 +69,13 @@ impl Buckets {
     }
 }
 
-/// What a decision is called.
+/// Returns a bucket's name in the cluster metadata.
 #[must_use]
 pub fn name_of(prefix: &[u8]) -> Vec<u8> {
     [NAME, prefix].concat()
 }
 
-/// Settings as they are decided.
+/// Encodes a bucket's settings for the cluster metadata.
 #[must_use]
 pub fn encode(quorums: &Quorums) -> Vec<u8> {
     // Writing into memory does not fail for such types.
@@ -87,7 +86,7 @@ fn bucket<'v>(name: &[u8], values: impl Iterator<Item = &'v [u8]>) -> Option<Buc
     let prefix = name.strip_prefix(NAME)?.to_vec();
     let read = |value: &[u8]| match value.split_first() {
         Some((&VERSION, rest)) => postcard::from_bytes::<Quorums>(rest).ok(),
-        // Of a later release: this one does not know what it means.
+        // Written by a later release.
         _ => None,
     };
     let settings: Vec<Quorums> = values.filter_map(read).collect();
@@ -95,7 +94,7 @@ fn bucket<'v>(name: &[u8], values: impl Iterator<Item = &'v [u8]>) -> Option<Buc
     Some(Bucket { prefix, quorums, siblings: settings.len() })
 }
 
-/// Of two settings decided at once, the greater number of each kind, and owners alone if one says so.
+/// Merges concurrent settings: the larger of each number, and a strict quorum if either asks for one.
 fn strictest(one: Quorums, other: Quorums) -> Quorums {
     let kind = match (one.kind, other.kind) {
         (Some(QuorumKind::Strict), _) | (_, Some(QuorumKind::Strict)) => Some(QuorumKind::Strict),

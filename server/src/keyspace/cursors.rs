@@ -1,7 +1,8 @@
-//! Where the pages of SSCAN, HSCAN and ZSCAN ended: a cursor must be a number, and a place in a collection is a name.
+//! Cursors of `SSCAN`, `HSCAN` and `ZSCAN`. A cursor must be a number, so the node maps it to the name at which the
+//! page ended.
 //!
-//! It is a number below 2^53, as some clients take it for one with a floating point: rounded, it would be unknown, the
-//! scan would begin anew, and never end.
+//! Cursors stay below 2^53 because some clients parse them as floats. A rounded cursor would be unknown, so the scan
+//! would restart forever.
 
 use std::collections::{HashMap, VecDeque};
 use std::hash::{DefaultHasher, Hasher as _};
@@ -9,16 +10,16 @@ use std::sync::{Mutex, PoisonError};
 
 use replica::{Incarnation, NodeId};
 
-/// How much a node remembers; of the oldest beyond that a scan begins anew.
+/// The size limit of the table. Scans whose cursors are evicted restart.
 const PLACES_BYTES: usize = 64 * 1024 * 1024;
-/// What a place takes beside its name.
+/// The overhead of an entry beside its name.
 const PLACE_BYTES: usize = 128;
 const COUNTER_BITS: u32 = 36;
 
-/// The cursors a node has given.
+/// The cursors that a node has issued.
 #[derive(Debug)]
 pub struct Cursors {
-    /// Tells this node's cursors from others'; not 0.
+    /// Distinguishes this node's cursors from those of others. Never 0.
     tag: u64,
     places: Mutex<Places>,
 }
@@ -32,19 +33,19 @@ struct Places {
     bytes: usize,
 }
 
-/// The cursor was given by another node.
+/// The error for a cursor that another node issued.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Foreign;
 
 impl Cursors {
-    /// Those of one run of a node.
+    /// Creates the table for one incarnation of a node.
     #[must_use]
     pub fn new(node: NodeId, incarnation: Incarnation) -> Self {
         let run = node.0.as_u128() as u64 ^ u64::from(incarnation.0).wrapping_mul(0x9e37_79b9_7f4a_7c15);
         Self { tag: (run >> 48 | 0x1_0000) << COUNTER_BITS, places: Mutex::default() }
     }
 
-    /// A cursor for what follows this name of the key.
+    /// Returns a cursor that resumes after this name in the key.
     pub fn keep(&self, key: &[u8], name: &[u8]) -> u64 {
         let places = &mut *self.places.lock().unwrap_or_else(PoisonError::into_inner);
         places.next = (places.next + 1) % (1 << COUNTER_BITS);
@@ -61,10 +62,10 @@ impl Cursors {
         cursor
     }
 
-    /// Behind which name of the key to go on; from the beginning if it is 0, or too old.
+    /// Returns the name after which to resume, or `None` to start over if the cursor is 0 or too old.
     ///
     /// # Errors
-    /// [`Foreign`] if another node has given it.
+    /// [`Foreign`] if another node issued the cursor.
     pub fn name(&self, cursor: u64, key: &[u8]) -> Result<Option<Vec<u8>>, Foreign> {
         if cursor == 0 {
             return Ok(None);

@@ -1,5 +1,5 @@
-//! A key as a value: what DUMP gives and RESTORE takes, and how COPY, RENAME and the commands that store their result
-//! put a key in its place. What concurrency did is not part of it: of siblings it has the one a plain read shows.
+//! A key's contents as one value: the payload of `DUMP` and `RESTORE`, also used by `COPY`, `RENAME` and the commands
+//! that store a result. It has no causal history, and of siblings only the one that a plain read returns.
 //!
 //! ```text
 //! dump = "DOT1", checksum:4 (CRC32 of the rest, little-endian), postcard of Dump
@@ -15,7 +15,7 @@ use crate::resp::{DoubleText, parse_integer};
 
 const MAGIC: &[u8; 4] = b"DOT1";
 
-/// Values of a key.
+/// The contents of a key, by type.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum Contents {
     /// A string.
@@ -33,7 +33,7 @@ pub enum Contents {
 }
 
 impl Contents {
-    /// How Redis would keep it: by its default limits, as of release 7.2.
+    /// Returns the encoding that Redis 7.2 would use with its default limits.
     #[must_use]
     pub fn encoding(&self) -> &'static str {
         let small = |things: usize, longest: Option<usize>| things <= 128 && longest.unwrap_or(0) <= 64;
@@ -71,17 +71,17 @@ impl Contents {
     }
 }
 
-/// A key without its name.
+/// A key's contents and expiry time.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Dump {
-    /// What it holds.
+    /// The contents.
     pub contents: Contents,
-    /// When it ends, in milliseconds since 1970.
+    /// The expiry time, in Unix milliseconds.
     pub deadline_ms: Option<u64>,
 }
 
 impl Dump {
-    /// What a read of a whole key found; nothing if there is no key.
+    /// Builds a dump from a read of a whole key. Returns `None` if the key does not exist.
     #[must_use]
     pub fn of(found: &Found) -> Option<Self> {
         let owned = |name: &[u8]| ByteString::from(name);
@@ -121,12 +121,12 @@ impl Dump {
         Some(Self { contents, deadline_ms: found.deadline_ms })
     }
 
-    /// Puts it in the place of whatever is there; an empty one removes that. To be [checked](Self::check) before.
+    /// Replaces the key with this dump; an empty dump removes it. [Check](Self::check) the dump first.
     ///
     /// # Errors
-    /// [`Failure`] as writes have it.
+    /// The [`Failure`] of a write.
     pub fn restore(&self, key: &[u8], keys: &mut Keys<'_, '_>) -> Result<(), Failure> {
-        // With what was noted beside it, though it be no key by now.
+        // Also removes the notes of a key that no longer exists.
         keys.write(key, &Write::RemoveKey)?;
         if self.contents.is_empty() || self.deadline_ms.is_some_and(|deadline_ms| deadline_ms <= keys.now_ms()) {
             return Ok(());
@@ -167,7 +167,7 @@ impl Dump {
         Ok(())
     }
 
-    /// As DUMP gives it.
+    /// Encodes the payload of `DUMP`.
     #[must_use]
     pub fn to_bytes(&self) -> Vec<u8> {
         // Writing into memory does not fail for such types.
@@ -175,7 +175,7 @@ impl Dump {
         [&MAGIC[..], &crc32fast::hash(&body).to_le_bytes(), &body].concat()
     }
 
-    /// As RESTORE takes it.
+    /// Decodes the payload of `RESTORE`.
     #[must_use]
     pub fn from_bytes(bytes: &[u8]) -> Option<Self> {
         let (sum, body) = bytes.strip_prefix(MAGIC)?.split_first_chunk::<4>()?;
@@ -186,19 +186,19 @@ impl Dump {
     }
 }
 
-/// Decides when a key ends.
+/// Sets a key's expiry time.
 ///
 /// # Errors
-/// As writes have it.
+/// The [`Failure`] of the write.
 pub fn set_deadline(keys: &mut Keys<'_, '_>, key: &[u8], deadline_ms: u64) -> Result<(), Failure> {
     let text = ByteString(deadline_ms.to_string().into_bytes());
     keys.write(key, &Write::Put(CellKind::Deadline, vec![(ByteString::default(), text)])).map(drop)
 }
 
-/// How a score is kept: an integer as one, so that increments add up.
+/// Encodes a score. An integer is stored as an integer, so that increments add up.
 #[must_use]
 pub fn score_text(score: f64) -> ByteString {
-    // Zero is one number.
+    // Adding 0.0 turns -0 into 0.
     ByteString(DoubleText::new(score + 0.0).as_bytes().to_vec())
 }
 

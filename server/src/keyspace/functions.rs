@@ -1,26 +1,26 @@
-//! Libraries of functions (FUNCTION, FCALL): what clients call by name.
+//! Function libraries, for `FUNCTION` and `FCALL`.
 //!
-//! They are [decisions](replica::Decisions) of the cluster, as buckets are: a library that was loaded at one node is known to
-//! every other, and outlives FLUSHALL. A function travels to its keys together with its library, as a script does.
+//! Like buckets, they are [cluster metadata](replica::Decisions): a library loaded at one node reaches every other, and
+//! survives `FLUSHALL`. A call is forwarded to its keys together with its library, like a script.
 
 use std::sync::{Arc, PoisonError, RwLock};
 
 use replica::{ByteString, Decisions};
 use serde::{Deserialize, Serialize};
 
-/// The names under which libraries are decided begin so. (Of too much that was decided the greatest names go.)
+/// The prefix of a library's name in the cluster metadata. On overflow, the greatest names are dropped first.
 const NAME: &[u8] = b"~function:";
-/// The form of a decision.
+/// The encoding version.
 const VERSION: u8 = 1;
 
-/// What a library says of one of its functions.
+/// The declaration of a function in a library.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Function {
-    /// By which it is called.
+    /// The name that `FCALL` uses.
     pub name: String,
-    /// For people.
+    /// An optional description.
     pub description: Option<String>,
-    /// Such as `no-writes`.
+    /// Flags such as `no-writes`.
     pub flags: Vec<String>,
 }
 
@@ -29,21 +29,21 @@ pub struct Function {
 pub struct Library {
     /// Its name.
     pub name: String,
-    /// In the order of their names.
+    /// Its functions, sorted by name.
     pub functions: Vec<Function>,
-    /// Its text, from the first line on.
+    /// Its source, including the first line.
     pub code: ByteString,
 }
 
 impl Library {
-    /// As it is decided.
+    /// Encodes the library for the cluster metadata.
     #[must_use]
     pub fn encode(&self) -> Vec<u8> {
         // Writing into memory does not fail for such types.
         postcard::to_extend(self, vec![VERSION]).unwrap_or_default()
     }
 
-    /// The script that calls a function: its library, whose first line says so.
+    /// Returns the script that calls a function: the library's source, with the call added to its first line.
     #[must_use]
     pub fn call(&self, function: &Function) -> Vec<u8> {
         let code = &self.code.0;
@@ -58,28 +58,29 @@ impl Library {
     }
 }
 
-/// What a decision on this library is called.
+/// Returns a library's name in the cluster metadata.
 #[must_use]
 pub fn name_of(library: &str) -> Vec<u8> {
     [NAME, library.as_bytes()].concat()
 }
 
-/// The libraries of the cluster, as far as this node has heard.
+/// The cluster's libraries, as far as this node knows.
 #[derive(Debug, Default)]
 pub struct Functions(RwLock<Arc<[Library]>>);
 
 impl Functions {
-    /// All of them, in the order of their names.
+    /// Returns all libraries, sorted by name.
     #[must_use]
     pub fn all(&self) -> Arc<[Library]> {
         Arc::clone(&self.0.read().unwrap_or_else(PoisonError::into_inner))
     }
 
-    /// From now on there are these. Of libraries that were loaded under one name at once, every node takes the same.
+    /// Replaces the libraries with those in the cluster metadata. Of concurrent loads under one name, every node picks
+    /// the same.
     pub(crate) fn live_by(&self, decisions: &Decisions) {
         let read = |value: &[u8]| match value.split_first() {
             Some((&VERSION, rest)) => postcard::from_bytes::<Library>(rest).ok(),
-            // Of a later release: this one does not know what it means.
+            // Written by a later release.
             _ => None,
         };
         let decided = decisions.iter().filter(|(name, _)| name.starts_with(NAME));

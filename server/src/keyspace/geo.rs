@@ -1,20 +1,20 @@
-//! Places on the earth as scores of a sorted set, as Redis has them: 26 bits of latitude and of longitude, interleaved,
-//! are a whole number below 2^52, which a double holds exactly. (Geohash is Morton's order on the plate carrée; the
-//! latitudes are those of the web's Mercator maps.)
+//! Locations encoded as sorted set scores, as in Redis. Interleaving 26 bits each of latitude and longitude gives an
+//! integer below 2^52, which a double holds exactly. (A geohash is Morton order on the plate carrée; the latitude range
+//! is that of Web Mercator.)
 
-/// The mean radius of the earth that Redis reckons with, in metres.
+/// The Earth's radius that Redis uses, in metres.
 const EARTH_RADIUS_M: f64 = 6_372_797.560_856;
-/// How many bits each coordinate has.
+/// The bits per coordinate.
 const BITS: u32 = 26;
 const LONGITUDES: Span = Span { least: -180.0, greatest: 180.0 };
 const LATITUDES: Span = Span { least: -85.051_128_78, greatest: 85.051_128_78 };
-/// The latitudes of a geohash as others write it.
+/// The latitude range of a standard geohash.
 const ALL_LATITUDES: Span = Span { least: -90.0, greatest: 90.0 };
 const ALPHABET: &[u8; 32] = b"0123456789bcdefghjkmnpqrstuvwxyz";
-/// How long a geohash is as text: the last of its characters stands for bits that a score does not have.
+/// The length of a geohash. Its last character stands for bits that a score lacks.
 const HASH_CHARACTERS: u32 = 11;
 
-/// From one coordinate to another.
+/// A range of coordinates.
 #[derive(Clone, Copy)]
 struct Span {
     least: f64,
@@ -26,10 +26,10 @@ impl Span {
         (self.least..=self.greatest).contains(&at)
     }
 
-    /// In which of the 2^26 cells it is.
+    /// Returns the index of the coordinate among the 2^26 cells.
     fn cell(self, at: f64) -> u64 {
         let share = (at - self.least) / (self.greatest - self.least);
-        // The greatest of all is beyond the last cell, and Redis takes as many bits of it.
+        // The maximum falls beyond the last cell, as in Redis.
         (share * f64::from(1_u32 << BITS)) as u64
     }
 
@@ -42,7 +42,7 @@ impl Span {
     }
 }
 
-/// A place, in degrees.
+/// A location, in degrees.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Place {
     /// East of Greenwich.
@@ -52,26 +52,26 @@ pub struct Place {
 }
 
 impl Place {
-    /// One that a score can stand for.
+    /// Creates a location, if it is in the range that a score can encode.
     #[must_use]
     pub fn new(longitude: f64, latitude: f64) -> Option<Self> {
         (LONGITUDES.contains(longitude) && LATITUDES.contains(latitude)).then_some(Self { longitude, latitude })
     }
 
-    /// Its score.
+    /// Encodes the location as a score.
     #[must_use]
     pub fn score(self) -> u64 {
         self.interleaved(LATITUDES)
     }
 
-    /// Where a score points to: the middle of its cell.
+    /// Decodes a score to the centre of its cell.
     #[must_use]
     pub fn of_score(score: f64) -> Self {
         let bits = score as u64;
         Self { longitude: LONGITUDES.middle(every_second(bits >> 1)), latitude: LATITUDES.middle(every_second(bits)) }
     }
 
-    /// Its geohash, as everybody writes it.
+    /// Returns the standard geohash.
     #[must_use]
     pub fn hash(self) -> String {
         let bits = self.interleaved(ALL_LATITUDES);
@@ -86,7 +86,7 @@ impl Place {
         spread(latitudes.cell(self.latitude)) | spread(LONGITUDES.cell(self.longitude)) << 1
     }
 
-    /// How far it is to another place on a sphere, in metres (the haversine formula).
+    /// Returns the great-circle distance in metres, by the haversine formula.
     #[must_use]
     pub fn distance_m(self, to: Self) -> f64 {
         let v = ((to.longitude.to_radians() - self.longitude.to_radians()) / 2.0).sin();
@@ -103,7 +103,7 @@ impl Place {
     }
 }
 
-/// What is searched, around a place.
+/// A search area around a location.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum Area {
     /// A circle, by its radius in metres.
@@ -113,7 +113,7 @@ pub enum Area {
 }
 
 impl Area {
-    /// How far a place is from the middle, if it is within.
+    /// Returns a location's distance from the centre, if it is inside the area.
     #[must_use]
     pub fn distance_m(self, middle: Place, to: Place) -> Option<f64> {
         let distance_m = middle.distance_m(to);

@@ -1,6 +1,6 @@
-//! The channels of merges: what concurrency did, as it happens, one JSON object per merge.
+//! The merge channels, which publish one JSON object per merge.
 //!
-//! `__dot__:merges` has all merges of the node one is connected to, `__dot__:merges:<key>` those of a key.
+//! `__dot__:merges` carries all merges at the connected node, and `__dot__:merges:<key>` those of one key.
 
 use std::fmt::Write as _;
 
@@ -11,8 +11,8 @@ use crate::keyspace::stream::EntryId;
 /// The channel of all merges.
 pub const CHANNEL: &[u8] = b"__dot__:merges";
 
-/// One merge as JSON: `{"key":..,"type":..,"node":..,"from":..,"in":[..],"out":[..],"siblings":[before,after]}`,
-/// with `"field"` or `"member"` where it was one.
+/// Formats a merge as JSON: `{"key":..,"type":..,"node":..,"from":..,"in":[..],"out":[..],"siblings":[before,after]}`,
+/// with `"field"`, `"member"` or `"entry"` where one applies.
 #[must_use]
 pub fn describe(report: &MergeReport, view: &View) -> String {
     let note = &report.note;
@@ -33,7 +33,7 @@ pub fn describe(report: &MergeReport, view: &View) -> String {
     json
 }
 
-/// What TYPE says of a key that has such cells.
+/// Returns the `TYPE` name of a key with cells of this kind.
 #[must_use]
 pub fn type_name(kind: CellKind) -> &'static str {
     match kind {
@@ -48,7 +48,7 @@ pub fn type_name(kind: CellKind) -> &'static str {
     }
 }
 
-/// A dot as people read it: node, incarnation, counter.
+/// Formats a dot as `node.incarnation:counter`.
 #[must_use]
 pub fn dot_name(dot: &Dot, view: &View) -> String {
     format!("{}.{}:{}", view.name(dot.actor.node), dot.actor.incarnation.0, dot.counter)

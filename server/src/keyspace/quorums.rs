@@ -3,29 +3,29 @@
 use replica::QuorumKind;
 use serde::{Deserialize, Serialize};
 
-/// What a connection, or one command, has chosen of quorums.
+/// The quorum options that a connection or a command has set.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Quorums {
-    /// How many nodes must answer a read.
+    /// The number of nodes that must answer a read.
     pub r: Option<u8>,
-    /// How many nodes must hold a write.
+    /// The number of nodes that must hold a write.
     pub w: Option<u8>,
-    /// How many owners must answer a read.
+    /// The number of owners that must answer a read.
     pub pr: Option<u8>,
-    /// How many owners must hold a write.
+    /// The number of owners that must hold a write.
     pub pw: Option<u8>,
-    /// How many nodes must hold a write on disk.
+    /// The number of nodes that must hold a write on disk.
     pub dw: Option<u8>,
-    /// May others stand in for owners?
+    /// Whether stand-ins may replace owners.
     pub kind: Option<QuorumKind>,
-    /// Is what a read has found brought to as many as must answer, before it is answered?
+    /// Whether a read writes its result back to a read quorum before it replies.
     pub write_back: bool,
-    /// After how long a request fails.
+    /// The request timeout.
     pub timeout_ms: Option<u32>,
 }
 
 impl Quorums {
-    /// These choices where there are any, else the others.
+    /// Fills the unset options from `other`.
     #[must_use]
     pub fn or(self, other: Self) -> Self {
         Self {

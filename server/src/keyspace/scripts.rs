@@ -1,15 +1,15 @@
-//! The scripts a node knows, by the SHA-1 of their text: EVALSHA names them so.
+//! A node's script cache, keyed by the SHA-1 that `EVALSHA` uses.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use sha1::{Digest as _, Sha1};
 
-/// How much text is kept. Beyond that the least recently used scripts are evicted, so that a flood of one-off scripts
-/// does not evict those that a job queue calls by name in its transactions.
+/// The cache size. Above it the least recently used scripts are evicted, so that a flood of one-off scripts does not
+/// evict those that a job queue calls by name in its transactions.
 const TEXT_BYTES: usize = 64 * 1024 * 1024;
 
-/// Scripts by their names.
+/// The script cache.
 #[derive(Debug, Default)]
 pub struct Scripts(Mutex<Known>);
 
@@ -24,7 +24,7 @@ struct Known {
 #[derive(Debug)]
 struct Kept {
     text: Arc<[u8]>,
-    /// Has it been looked up by name, and when was it last used? Scripts are evicted in this order.
+    /// Whether it was looked up by name, and its last use. Scripts are evicted in this order.
     used: (bool, u64),
 }
 
@@ -55,7 +55,7 @@ impl Scripts {
         work(known)
     }
 
-    /// Keeps a script, and gives its name.
+    /// Caches a script and returns its SHA-1.
     pub fn keep(&self, text: &[u8]) -> String {
         let name = sha1_hex(text);
         self.with(|known| {
@@ -72,7 +72,7 @@ impl Scripts {
         name
     }
 
-    /// The script of this name.
+    /// Returns the script with this SHA-1.
     #[must_use]
     pub fn get(&self, name: &str) -> Option<Arc<[u8]>> {
         self.with(|known| {
@@ -82,7 +82,7 @@ impl Scripts {
         })
     }
 
-    /// Forgets all of them.
+    /// Empties the cache.
     pub fn clear(&self) {
         self.with(|known| *known = Known::default());
     }

@@ -1,35 +1,36 @@
-//! In which slot, and so in which partition, a key is: by the sum of its name or of the part in braces, as in Redis
-//! Cluster; or all in one, as in a Redis that is no cluster, so that one command, script or transaction takes any keys.
+//! Maps keys to slots and partitions. As in Redis Cluster, the slot is a hash of the key or of its `{tag}`. With
+//! `--one-slot` all keys share one slot, as in a standalone Redis, so that a command, script or transaction can take
+//! any keys.
 //!
-//! The first node of a cluster decides for all, and for ever: keys that stand somewhere are not moved.
+//! The first node of a cluster chooses the mode permanently: existing keys are never moved.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use replica::{Actor, Capabilities, Decisions, PARTITIONS, PartitionId};
 
-/// The name of the decision that all keys are in one slot. (Of too many decisions the greatest names go.)
+/// The cluster metadata entry that turns on one-slot mode. On overflow, the greatest names are dropped first.
 const ONE: &[u8] = b"all-in-one-slot";
 
-/// Where they are then.
+/// The slot of all keys in one-slot mode.
 pub(crate) const ONLY_SLOT: u16 = 0;
 
-/// By this a node says in its greeting that all keys are in one: no ability of the replication layer has this bit.
+/// The handshake bit that announces one-slot mode. No capability of the replication layer uses it.
 const GREETED_AS_ONE: Capabilities = Capabilities(1 << 48);
 
-/// Are all keys of a node in one slot that can do this?
+/// Returns whether a node with these capabilities is in one-slot mode.
 pub(crate) fn are_one_at(theirs: Capabilities) -> bool {
     theirs.has(GREETED_AS_ONE)
 }
 
-/// Decides that all keys are in one slot.
+/// Records one-slot mode in the cluster metadata.
 pub(crate) fn decide_one(decisions: &mut Decisions, by: Actor) {
     if decisions.of(ONE).next().is_none() {
-        // Nothing else was decided by then that there would be too much of.
+        // The metadata is still too small to overflow.
         let _ = decisions.decide(by, ONE, Some(b"1"));
     }
 }
 
-/// Where keys are.
+/// The slot mode of a node.
 #[derive(Debug)]
 pub struct Slots {
     are_one: AtomicBool,
@@ -40,18 +41,18 @@ impl Slots {
         Self { are_one: AtomicBool::new(are_one) }
     }
 
-    /// Takes the decision, which is for ever; says whether it is news.
+    /// Applies the mode in the cluster metadata, permanently. Returns whether it changed.
     pub(crate) fn live_by(&self, decisions: &Decisions) -> bool {
         decisions.of(ONE).next().is_some() && !self.are_one.swap(true, Ordering::Relaxed)
     }
 
-    /// Are all keys in one?
+    /// Returns whether all keys are in one slot.
     #[must_use]
     pub fn are_one(&self) -> bool {
         self.are_one.load(Ordering::Relaxed)
     }
 
-    /// What the node can do, as it says to others.
+    /// Returns the capabilities that this node announces in the handshake.
     pub(crate) fn greeting(&self) -> Capabilities {
         let bit = if self.are_one() { GREETED_AS_ONE.0 } else { 0 };
         Capabilities(Capabilities::OURS.0 | bit)
@@ -69,13 +70,13 @@ impl Slots {
         PartitionId::of_slot(self.of(key))
     }
 
-    /// How many partitions have keys: the first so many.
+    /// Returns the number of partitions that can hold keys. They are numbered from 0.
     #[must_use]
     pub fn partitions(&self) -> u16 {
         if self.are_one() { 1 } else { PARTITIONS }
     }
 
-    /// Are these keys in one slot?
+    /// Returns whether these keys are in one slot.
     #[must_use]
     pub fn are_together<'k>(&self, keys: impl IntoIterator<Item = &'k [u8]>) -> bool {
         let mut slots = keys.into_iter().map(|key| self.of(key));

@@ -1,5 +1,4 @@
-//! Entries of streams: their ids, and how they are kept. A stream is a cell per entry, named by the sixteen bytes of
-//! its id.
+//! Stream entry ids and the encoding of entries. A stream has one cell per entry, named by the 16 bytes of its id.
 
 pub mod group;
 pub(crate) mod progress;
@@ -10,25 +9,25 @@ use std::sync::{Mutex, PoisonError};
 use replica::{ByteString, NodeId};
 use serde::{Deserialize, Serialize};
 
-/// An entry's id: when it was added, and a number among those of that millisecond.
+/// A stream entry's id: a timestamp, and a sequence number within that millisecond.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct EntryId {
     /// Milliseconds since 1970.
     pub ms: u64,
-    /// The number.
+    /// The sequence number.
     pub seq: u64,
 }
 
-/// So many bits of a number say which node gave it, in a cluster.
+/// In a cluster, this many low bits of a sequence number identify the node that issued it.
 const NODE_BITS: u32 = 16;
 
 impl EntryId {
-    /// No entry has it, and all come after it.
+    /// The id `0-0`, which no entry has and which sorts before all.
     pub const MIN: Self = Self { ms: 0, seq: 0 };
-    /// The greatest.
+    /// The greatest id.
     pub const MAX: Self = Self { ms: u64::MAX, seq: u64::MAX };
 
-    /// `ms-seq`, or `ms` alone with the number that is meant then.
+    /// Parses `ms-seq`, or `ms` alone with `seq` as the default sequence number.
     #[must_use]
     pub fn parse(text: &[u8], seq: u64) -> Option<Self> {
         let text = std::str::from_utf8(text).ok()?;
@@ -39,20 +38,20 @@ impl EntryId {
         }
     }
 
-    /// From the name of a cell.
+    /// Decodes a cell name.
     #[must_use]
     pub fn from_name(name: &[u8]) -> Option<Self> {
         let (ms, seq) = name.split_first_chunk::<8>()?;
         Some(Self { ms: u64::from_be_bytes(*ms), seq: u64::from_be_bytes(seq.try_into().ok()?) })
     }
 
-    /// The name of its cell: in the order of ids.
+    /// Returns the entry's cell name. Names sort like ids.
     #[must_use]
     pub fn name(self) -> ByteString {
         ByteString([self.ms.to_be_bytes(), self.seq.to_be_bytes()].concat())
     }
 
-    /// The next one.
+    /// Returns the next id.
     #[must_use]
     pub fn next(self) -> Option<Self> {
         match self.seq.checked_add(1) {
@@ -61,7 +60,7 @@ impl EntryId {
         }
     }
 
-    /// The one before.
+    /// Returns the previous id.
     #[must_use]
     pub fn previous(self) -> Option<Self> {
         match self.seq.checked_sub(1) {
@@ -70,8 +69,8 @@ impl EntryId {
         }
     }
 
-    /// An id for a new entry of this millisecond, greater than the last one's; nothing if there is none. Two nodes of a
-    /// cluster never choose the same: two sides of a partition may add at once.
+    /// Returns an id in this millisecond that is greater than `last`, or `None` if none is left. In a cluster the id
+    /// carries a tag of the node, because both sides of a netsplit may add entries at once.
     #[must_use]
     pub fn after(last: Option<Self>, ms: u64, among: Option<NodeId>) -> Option<Self> {
         let tag = among.map_or(0, |node| u64::from(crc32fast::hash(node.0.as_bytes()) & ((1 << NODE_BITS) - 1)));
@@ -86,28 +85,28 @@ impl EntryId {
     }
 }
 
-/// So far workers may be apart in time.
+/// The maximum clock difference between workers.
 const AHEAD_MS: u64 = 1_000;
 
-/// The last id this node has given, to whichever stream. Of what was removed since a stream knows nothing: who was given it
-/// and reads what follows would miss a new entry of the same id.
+/// The last id that this node issued for any stream. A stream does not remember deleted entries, and a consumer that
+/// read one would miss a new entry with the same id.
 #[derive(Debug, Default)]
 pub struct LastGiven(Mutex<Given>);
 
 #[derive(Debug, Default)]
 struct Given {
-    /// By the clock.
+    /// The last id that followed the clock.
     last: Option<EntryId>,
-    /// To a stream that is far ahead of it.
+    /// The last id for a stream that is far ahead of the clock.
     ahead: Option<EntryId>,
 }
 
 impl LastGiven {
-    /// [`EntryId::after`] the last one of the stream, and no id that was given before; `now_ms` is by a worker's clock, and
-    /// others may be a little ahead of it.
+    /// Returns an id [after](EntryId::after) the stream's last that was not issued before. `now_ms` comes from one
+    /// worker's clock; others may be slightly ahead.
     pub(crate) fn next(&self, last: Option<EntryId>, now_ms: u64, among: Option<NodeId>) -> Option<EntryId> {
         let mut given = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        // A stream that is far ahead of the clock is nothing to the others.
+        // A stream that is far ahead of the clock must not affect the others.
         let (given, last) = match last.filter(|last| last.ms > now_ms + AHEAD_MS) {
             Some(last) => {
                 let before = given.ahead.filter(|given| given.ms == last.ms);
@@ -131,14 +130,14 @@ impl fmt::Display for EntryId {
     }
 }
 
-/// Fields and values, one after the other, as the value of a cell.
+/// Encodes alternating fields and values as the value of a cell.
 #[must_use]
 pub fn pack(fields: &[ByteString]) -> Vec<u8> {
     // Writing into memory does not fail for such types.
     postcard::to_allocvec(fields).unwrap_or_default()
 }
 
-/// What was packed.
+/// Decodes the output of [`pack`].
 #[must_use]
 pub fn unpack(bytes: &[u8]) -> Option<Vec<ByteString>> {
     let (fields, rest): (Vec<ByteString>, _) = postcard::take_from_bytes(bytes).ok()?;

@@ -1,9 +1,9 @@
-//! Contexts as clients carry them: what was observed of one cell, sealed for that cell.
+//! Context tokens: the causal context that a client observed in one cell, sealed for that cell.
 //!
-//! The text form is [`causal::Token`]; its note holds how far counter runs were seen, so that a reset by a client
-//! at a distance takes back exactly the increments it has read. Whoever could make one up could have it say that it has
-//! seen what is not written yet, and that would vanish when it is. So the first node of a cluster decides on a secret,
-//! every node hears it with the other [decisions](replica::Decisions), and contexts carry its [`Seal`].
+//! The text form is [`causal::Token`]. Its note records how far each counter run was seen, so that a later reset
+//! removes exactly the increments that the client read. A forged token could claim to have seen future writes, which
+//! would then vanish. So the first node of a cluster generates a secret, all nodes receive it with the [cluster
+//! metadata](replica::Decisions), and tokens carry its [`Seal`].
 
 use std::sync::{Arc, PoisonError, RwLock};
 
@@ -12,14 +12,14 @@ use replica::{Actor, CellId, CellKind, Decisions, MAX_RUN_EVENTS, Observed};
 
 use crate::resp::Reply;
 
-/// The name of the decision.
+/// The secret's name in the cluster metadata.
 const SECRET: &[u8] = b"secret";
 
-/// Decides on a secret, if there is none.
+/// Generates the secret, if there is none.
 pub(crate) fn decide_secret(decisions: &mut Decisions, by: Actor) {
     if decisions.of(SECRET).next().is_none() {
         let secret = [uuid::Uuid::new_v4(), uuid::Uuid::new_v4()].map(uuid::Uuid::into_bytes).concat();
-        // Nothing else was decided by then that there would be too much of; else contexts go without a seal.
+        // The metadata is still too small to overflow. If it did, tokens would be unsealed.
         let _ = decisions.decide(by, SECRET, Some(&secret));
     }
 }
@@ -39,12 +39,12 @@ fn place(key: &[u8], cell: &CellId) -> Vec<u8> {
     [&(key.len() as u32).to_be_bytes(), key, &[kind], &cell.name].concat()
 }
 
-/// What contexts are sealed with; nothing in a cluster that was begun before there were secrets.
+/// The keys that seal context tokens. Empty in a cluster that was created before tokens were sealed.
 #[derive(Debug, Default)]
 pub struct Seals(RwLock<Arc<[Seal]>>);
 
 impl Seals {
-    /// From now on these hold.
+    /// Replaces the keys with those in the cluster metadata.
     pub(crate) fn live_by(&self, decisions: &Decisions) {
         let mut secrets: Vec<&[u8; 32]> = decisions.of(SECRET).filter_map(|secret| secret.try_into().ok()).collect();
         secrets.sort_unstable();
@@ -55,13 +55,15 @@ impl Seals {
         Arc::clone(&self.0.read().unwrap_or_else(PoisonError::into_inner))
     }
 
-    /// The text of what was observed; in its place an error, if there are so many actors that no text can hold them.
+    /// Encodes an observed context as a token. Returns an error reply if it has too many actors for one.
     #[must_use]
     pub fn seal(&self, observed: &Observed, key: &[u8], cell: &CellId) -> Reply {
         let refused = |why: String| Reply::error(format!("BADCONTEXT {why}"));
         let context = match CausalContext::try_from(&observed.context) {
             Ok(context) => context,
-            Err(run) => return refused(format!("what was observed goes beyond one run of a node, up to {run}")),
+            Err(run) => {
+                return refused(format!("the observed context spans more than one incarnation of a node, up to {run}"));
+            }
         };
         let mut token: Token<Actor> = Token::new(context);
         if !observed.seen.is_empty() {
@@ -76,10 +78,10 @@ impl Seals {
         }
     }
 
-    /// What was observed, from its text; `-` is nothing.
+    /// Decodes a token. `-` is the empty context.
     ///
     /// # Errors
-    /// The reply that says why it is refused: nothing may be written then.
+    /// The error reply for an invalid token. Nothing may be written then.
     pub fn unseal(&self, text: &[u8], key: &[u8], cell: &CellId) -> Result<Observed, Reply> {
         if text == b"-" {
             return Ok(Observed::default());
@@ -88,20 +90,21 @@ impl Seals {
         let token = self.read(&place(key, cell), text).map_err(|why| refused(why.to_string()))?;
         let seen: Vec<replica::Seen> = match token.note.as_slice() {
             [] => Vec::new(),
-            note => postcard::from_bytes(note).map_err(|_| refused("the context's note does not decode".to_owned()))?,
+            note => postcard::from_bytes(note)
+                .map_err(|_| refused("cannot decode the context's counter marks".to_owned()))?,
         };
         if seen.iter().any(|seen| !(1..=MAX_RUN_EVENTS).contains(&seen.run.counter)) {
-            return Err(refused("the context's note speaks of events that cannot be".to_owned()));
+            return Err(refused("the context's counter marks name impossible events".to_owned()));
         }
         let context = replica::Context::try_from(&token.context);
-        let context = context.map_err(|run| refused(format!("no run of a node comes as far as {run} is said to")))?;
+        let context = context.map_err(|run| refused(format!("the context's counter for {run} is out of range")))?;
         Ok(Observed { context, seen })
     }
 
     fn read(&self, place: &[u8], text: &[u8]) -> Result<Token<Actor>, TokenError> {
         let seals = self.all();
         let Some((first, others)) = seals.split_first() else { return Token::from_text(place, text) };
-        // Several, if they were decided at once.
+        // There are several if secrets were generated concurrently.
         let again = |read: Result<_, _>, seal: &Seal| read.or_else(|_| seal.from_text(place, text));
         others.iter().fold(first.from_text(place, text), again)
     }

@@ -1,4 +1,4 @@
-//! Where somebody is reached: a host, by name or by address, and perhaps a port.
+//! Network addresses: a host name or IP address, with an optional port.
 
 use std::borrow::Cow;
 use std::net::{Ipv6Addr, SocketAddr, ToSocketAddrs as _};
@@ -6,15 +6,15 @@ use std::str::FromStr;
 use std::time::{Duration, Instant};
 use std::{fmt, io};
 
-/// How long a name may be unknown: those of containers are known only some time after they have started.
+/// How long to retry resolving a name. Container names resolve only some time after they start.
 const NAME_TIME: Duration = Duration::from_secs(10);
-/// How soon it is looked up again.
+/// The delay between attempts.
 const AGAIN_TIME: Duration = Duration::from_millis(200);
 
-/// A host and perhaps a port.
+/// A host with an optional port.
 ///
 /// ```
-/// use server::place::Place;
+/// use server::net::address::Place;
 ///
 /// let place: Place = "db-1.example.org:16379".parse()?;
 /// assert_eq!((place.host(), place.port()), ("db-1.example.org", Some(16379)));
@@ -41,13 +41,13 @@ impl FromStr for Place {
         let text = &*with_host(text);
         let is_bare = text.parse::<Ipv6Addr>().is_ok() || text.ends_with(']');
         let (host, port) = match text.rsplit_once(':').filter(|_| !is_bare) {
-            Some((host, port)) => (host, Some(port.parse().map_err(|_| format!("{port} is no port"))?)),
+            Some((host, port)) => (host, Some(port.parse().map_err(|_| format!("{port} is not a valid port"))?)),
             None => (text, None),
         };
         let host = host.strip_prefix('[').and_then(|host| host.strip_suffix(']')).unwrap_or(host);
         let is_name = !host.is_empty() && !host.contains(['/', '@', ' ', '[', ']']) && !host.contains(char::is_control);
         if !is_name || (host.contains(':') && host.parse::<Ipv6Addr>().is_err()) {
-            return Err("it takes a name or an address of a host, and a port behind a colon".to_owned());
+            return Err("expected a host name or IP address, as HOST or HOST:PORT".to_owned());
         }
         Ok(Self { host: host.to_owned(), port })
     }
@@ -61,13 +61,13 @@ impl fmt::Display for Place {
 }
 
 impl Place {
-    /// One that says its port.
+    /// Parses an address that must have a port.
     ///
     /// # Errors
-    /// A sentence, if it does not.
+    /// A message if it is invalid or has no port.
     pub fn with_port(text: &str) -> Result<Self, String> {
         let place: Self = text.parse()?;
-        if place.port.is_some() { Ok(place) } else { Err("it takes the port too: HOST:PORT".to_owned()) }
+        if place.port.is_some() { Ok(place) } else { Err("the port is missing: expected HOST:PORT".to_owned()) }
     }
 
     /// The host.
@@ -76,22 +76,22 @@ impl Place {
         &self.host
     }
 
-    /// The port, if it says one.
+    /// The port, if it has one.
     #[must_use]
     pub fn port(&self) -> Option<u16> {
         self.port
     }
 
-    /// The same host, at this port if none was said.
+    /// Returns the address with `port` as its default port.
     #[must_use]
     pub fn or_port(&self, port: u16) -> Self {
         Self { host: self.host.clone(), port: self.port.or(Some(port)) }
     }
 
-    /// Its address; a name is looked up again for a while if it is not known yet.
+    /// Resolves the address, retrying for a while if the name is not known yet.
     ///
     /// # Errors
-    /// What the system says of the name.
+    /// The resolver's error.
     pub fn resolve(&self) -> io::Result<SocketAddr> {
         let place = (self.host.as_str(), self.port.unwrap_or(0));
         until_known(NAME_TIME, || place.to_socket_addrs()?.next().ok_or_else(|| io::ErrorKind::NotFound.into()))
@@ -111,15 +111,15 @@ fn until_known<T>(limit: Duration, mut look_up: impl FnMut() -> io::Result<T>) -
 /// `HOST:PORT`, or a port on this machine. Of a name, the first IPv4 address is taken, or else the first address.
 ///
 /// # Errors
-/// What is wrong with it.
+/// A message if it is invalid or does not resolve.
 pub(crate) fn resolved(place: &str) -> Result<SocketAddr, String> {
     let place = &*crate::net::address::with_host(place);
     let no_address = match place.parse() {
         Ok(address) => return Ok(address),
         Err(why) if Place::with_port(place).is_err() => {
-            return Err(format!("{why}: it takes a host and a port, as in 127.0.0.1:6379"));
+            return Err(format!("{why}: expected a host and a port, as in 127.0.0.1:6379"));
         }
-        Err(why) => format!("{why}, and no name that is known here"),
+        Err(why) => format!("{why}, and it does not resolve as a host name"),
     };
     let addresses: Vec<SocketAddr> = place.to_socket_addrs().map_err(|_| no_address.clone())?.collect();
     let by_ipv4 = addresses.iter().find(|address| address.is_ipv4());

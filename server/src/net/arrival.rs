@@ -1,5 +1,5 @@
-//! Since when a client waits: what it has sent lies with the system until its connection has had its turn, or, where this
-//! process was stopped, until that goes on.
+//! Measures how long a request waited in the kernel's socket buffer, because the worker was busy or the process was
+//! stopped.
 
 use std::time::Duration;
 
@@ -10,7 +10,7 @@ use crate::net::tls::Duplex;
 
 /// A client's connection, encrypted or not.
 pub(crate) trait Connected: Duplex {
-    /// The system's end of it.
+    /// Returns the underlying socket.
     fn socket(&self) -> &TcpStream;
 }
 
@@ -26,13 +26,13 @@ impl Connected for TlsStream<TcpStream> {
     }
 }
 
-/// Has the system note when something comes. (It costs nothing that could be measured, and cannot be had afterwards.)
+/// Turns on kernel receive timestamps. They have no measurable cost, and cannot be obtained afterwards.
 #[cfg(target_os = "linux")]
 pub(crate) fn note(socket: &TcpStream) {
     let _ = nix::sys::socket::setsockopt(socket, nix::sys::socket::sockopt::ReceiveTimestampns, &true);
 }
 
-/// For how long there has been something to read, or the last part of it, by the clock on the wall. One call of the system.
+/// Returns how long the unread data, or its last part, has waited, by the wall clock. One system call.
 #[cfg(target_os = "linux")]
 pub(crate) fn waited(socket: &TcpStream) -> Duration {
     use std::io::IoSliceMut;
@@ -55,11 +55,11 @@ pub(crate) fn waited(socket: &TcpStream) -> Duration {
     came.and_then(|came| came.elapsed().ok()).unwrap_or_default()
 }
 
-/// Other systems do not say when something came by TCP.
+/// Other systems do not timestamp TCP data.
 #[cfg(not(target_os = "linux"))]
 pub(crate) fn note(_: &TcpStream) {}
 
-/// Nothing is known of it.
+/// Returns zero: the wait is unknown.
 #[cfg(not(target_os = "linux"))]
 pub(crate) fn waited(_: &TcpStream) -> Duration {
     Duration::ZERO

@@ -1,8 +1,8 @@
-//! TLS, by [rustls](https://docs.rs/rustls): for clients (`--tls-listen`, `--https`), and between nodes
-//! (`--peer-tls-cert` and others).
+//! TLS with [rustls](https://docs.rs/rustls), for clients (`--tls-listen`, `--https`) and between nodes
+//! (`--peer-tls-cert` and related flags).
 //!
-//! Nodes know each other by certificates of one authority that are made out to the name `dotted`: a node is no host
-//! name, and may come back at another address.
+//! Nodes authenticate each other with certificates from one CA for the name `dotted`. Host names are not used, because
+//! a node may return at another address.
 
 pub(crate) mod certificates;
 
@@ -26,9 +26,9 @@ use crate::net::address::resolved;
 
 pub use certificates::Certificates;
 
-/// How long a client may take to agree on TLS.
+/// The timeout of a client's TLS handshake.
 pub(crate) const HANDSHAKE_TIME: Duration = Duration::from_secs(10);
-/// The name that certificates of nodes are made out to.
+/// The name for which node certificates must be issued.
 pub const NODE_NAME: &str = "dotted";
 
 /// A connection, encrypted or not.
@@ -36,35 +36,34 @@ pub trait Duplex: AsyncRead + AsyncWrite + Unpin {}
 
 impl<T: AsyncRead + AsyncWrite + Unpin> Duplex for T {}
 
-/// The flags about TLS.
+/// The TLS flags.
 #[derive(Args, Clone, Debug, Default)]
 pub struct TlsOptions {
-    /// Where clients connect by TLS, beside the plain port [default: nowhere].
+    /// Accept TLS clients at this address, in addition to the plain port [default: off].
     #[arg(long, value_parser = resolved, value_name = "HOST:PORT", requires_all = ["tls_cert", "tls_key"])]
     pub tls_listen: Option<std::net::SocketAddr>,
-    /// Where HTTP is spoken by TLS, beside the plain one or alone [default: nowhere].
+    /// Serve HTTPS at this address, with or without --http [default: off].
     #[arg(long, value_parser = resolved, value_name = "HOST:PORT", requires_all = ["tls_cert", "tls_key"])]
     pub https: Option<std::net::SocketAddr>,
-    /// The certificate shown to clients, with those that vouch for it (PEM).
+    /// The certificate chain presented to clients (PEM).
     #[arg(long, value_name = "FILE", requires = "tls_key")]
     pub tls_cert: Option<PathBuf>,
-    /// Its key (PEM).
+    /// The private key of --tls-cert (PEM).
     #[arg(long, value_name = "FILE", requires = "tls_cert")]
     pub tls_key: Option<PathBuf>,
-    /// Take only clients with a certificate of this authority (PEM).
+    /// Require clients to present a certificate from this CA (PEM).
     #[arg(long, value_name = "FILE", requires = "tls_cert")]
     pub tls_ca: Option<PathBuf>,
-    /// The certificate shown to other nodes, made out to the name `dotted` (PEM): links between nodes are encrypted
-    /// then.
+    /// The certificate presented to other nodes, issued for the name `dotted` (PEM). Turns on TLS between nodes.
     #[arg(long, value_name = "FILE", requires_all = ["peer_tls_key", "peer_tls_ca"])]
     pub peer_tls_cert: Option<PathBuf>,
-    /// Its key (PEM).
+    /// The private key of --peer-tls-cert (PEM).
     #[arg(long, value_name = "FILE", requires = "peer_tls_cert")]
     pub peer_tls_key: Option<PathBuf>,
-    /// The authority that vouches for all nodes of the cluster (PEM).
+    /// The CA that issues the certificates of all nodes in the cluster (PEM).
     #[arg(long, value_name = "FILE", requires = "peer_tls_cert")]
     pub peer_tls_ca: Option<PathBuf>,
-    /// Take nodes that show no certificate: links are encrypted, and the one that dials is believed.
+    /// Accept nodes that present no certificate: links are encrypted, but the connecting node is not authenticated.
     #[arg(long, requires = "peer_tls_cert")]
     pub peer_tls_any_client: bool,
 }
@@ -74,12 +73,12 @@ pub struct TlsOptions {
 pub struct PeerTls {
     acceptor: TlsAcceptor,
     connector: TlsConnector,
-    /// Do both ends show certificates?
+    /// Whether both ends present certificates.
     pub is_mutual: bool,
 }
 
 impl PeerTls {
-    /// As the flags say; nothing if they say nothing.
+    /// Builds the configuration from the flags. Returns `None` if peer TLS is off.
     ///
     /// # Errors
     /// [`Error::Tls`] if a file cannot be read, or does not hold what it should.
@@ -96,8 +95,8 @@ impl PeerTls {
         Ok(Some(Self { acceptor, connector: TlsConnector::from(Arc::new(config)), is_mutual }))
     }
 
-    /// The connection, and why whoever has made it is no node, should he be none: clients may have certificates of the
-    /// same authority.
+    /// Accepts a connection. Also returns the reason if its certificate is not a node's: clients may have certificates
+    /// from the same CA.
     pub(crate) async fn accept(&self, stream: TcpStream) -> std::io::Result<(Box<dyn Duplex>, Option<String>)> {
         let stream = self.acceptor.accept(stream).await?;
         let shown = stream.get_ref().1.peer_certificates().and_then(<[_]>::first);
@@ -107,7 +106,7 @@ impl PeerTls {
             verify_server_name(&certificate, &name).map_err(|why| why.to_string())
         };
         let stranger = match shown.map(is_made_out) {
-            Some(Err(why)) => Some(format!("its certificate is not made out to the name `{NODE_NAME}` ({why})")),
+            Some(Err(why)) => Some(format!("its certificate is not valid for the name `{NODE_NAME}` ({why})")),
             _ => None,
         };
         Ok((Box::new(stream), stranger))
@@ -119,7 +118,7 @@ impl PeerTls {
     }
 }
 
-/// How a tool speaks to a server that this authority vouches for, with a certificate of its own or without.
+/// Builds a tool's client configuration, which trusts this CA and optionally presents a certificate.
 pub(crate) fn to_servers(ca: &Path, own: Option<(&Path, &Path)>) -> Result<ClientConfig, Error> {
     let config = ClientConfig::builder().with_root_certificates(roots(ca)?);
     let Some((cert, key)) = own else { return Ok(config.with_no_client_auth()) };
@@ -127,7 +126,7 @@ pub(crate) fn to_servers(ca: &Path, own: Option<(&Path, &Path)>) -> Result<Clien
     config.map_err(|why| Error::Tls(cert.to_owned(), why.to_string()))
 }
 
-/// What takes clients' connections by TLS, those of HTTP among them; nothing if the flags say nothing of it.
+/// Builds the acceptor for TLS and HTTPS clients. Returns `None` if no certificate is configured.
 ///
 /// # Errors
 /// As [`PeerTls::new`].
@@ -156,7 +155,7 @@ fn chain(path: &Path) -> Result<Vec<CertificateDer<'static>>, Error> {
     let text = pem_text(path)?;
     let certificates =
         CertificateDer::pem_slice_iter(&text).collect::<Result<Vec<_>, _>>().map_err(|why| failed(why.to_string()))?;
-    if certificates.is_empty() { Err(failed("it holds no certificate".to_owned())) } else { Ok(certificates) }
+    if certificates.is_empty() { Err(failed("it contains no certificate".to_owned())) } else { Ok(certificates) }
 }
 
 fn private_key(path: &Path) -> Result<PrivateKeyDer<'static>, Error> {

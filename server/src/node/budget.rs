@@ -12,7 +12,7 @@ use replica::{Answer, Failure};
 use crate::node::Node;
 use crate::resp::Reply;
 
-/// What one command has left of its memory budget.
+/// The remaining memory budget of one command.
 #[derive(Debug)]
 pub struct Budget {
     limit: usize,
@@ -97,7 +97,7 @@ pub(crate) fn limit(node: &Node) -> usize {
 /// The error for a command that is over its budget.
 pub(crate) fn too_much(limit_bytes: u64) -> String {
     format!(
-        "ERR this comes to more than {limit_bytes} bytes: ask for less at once (CONFIG SET command-memory-bytes raises a command's limit); nothing was changed"
+        "ERR the command needs more than {limit_bytes} bytes: ask for less at once (CONFIG SET command-memory-bytes raises a command's limit); nothing was changed"
     )
 }
 

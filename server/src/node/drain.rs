@@ -1,16 +1,17 @@
-//! How a node ends: nobody new is let in, what is under way is answered, and the others hear of it at once.
+//! The stages of a graceful shutdown, and the counts of the listeners and HTTP connections that it waits for.
+//! `serve/shutdown.rs` advances the stages.
 //!
 //! ```text
-//! serving --asked to end--> closing: the ports are closed, so that whoever is let go finds no door to come back by
-//!                              |  all are
-//!                              v
-//!                           draining: each connection ends once what it has sent is answered
-//!                              |  all have, or the limit
-//!                              v
-//!                           leaving: the others are told that nobody is heard here any more, upon which they look for
-//!                              |     another node at once; what they have passed on before is answered
-//!                              v
-//!                           everything is on disk, and the process ends
+//! serving --shutdown--> closing: the ports close, so that a disconnected client cannot reconnect
+//!                          |  all are closed
+//!                          v
+//!                       draining: each connection closes once its commands are answered
+//!                          |  all have closed, or --drain-ms has passed
+//!                          v
+//!                       leaving: peers are notified and turn to other nodes at once;
+//!                          |     requests that they have already forwarded are answered
+//!                          v
+//!                       everything is synced, and the process exits
 //! ```
 
 use std::sync::Arc;
@@ -20,27 +21,27 @@ use tokio::sync::watch;
 
 use crate::node::Node;
 
-/// How far the end has come.
+/// The stage of a shutdown.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Stage {
-    /// It has not been asked for.
+    /// No shutdown was requested.
     #[default]
     Serving,
-    /// Nobody new is let in.
+    /// New connections are refused.
     Closing,
-    /// What is under way is answered.
+    /// Commands in flight are finishing.
     Draining,
-    /// The others are told.
+    /// The other nodes are being notified.
     Leaving,
 }
 
-/// The end of a node, for whoever must know of it.
+/// The shutdown state of a node.
 #[derive(Debug)]
 pub struct Drain {
     pub(crate) stage: watch::Sender<Stage>,
-    /// Ports at which clients are let in.
+    /// Open client listeners.
     pub(crate) doors: AtomicUsize,
-    /// Connections over HTTP.
+    /// Open HTTP connections.
     pub(crate) pages: AtomicUsize,
 }
 
@@ -51,19 +52,19 @@ impl Default for Drain {
 }
 
 impl Drain {
-    /// Has the node been asked to end?
+    /// Returns whether the node is draining or leaving.
     #[must_use]
     pub fn has_begun(&self) -> bool {
         *self.stage.borrow() >= Stage::Draining
     }
 
-    /// Is nobody to be told any more that the node is there?
+    /// Returns whether the node has stopped announcing that it is alive.
     #[must_use]
     pub(crate) fn is_leaving(&self) -> bool {
         *self.stage.borrow() >= Stage::Leaving
     }
 
-    /// Returns when the end has come so far.
+    /// Waits until the shutdown reaches this stage.
     pub fn reached(&self, stage: Stage) -> impl Future<Output = ()> + Send + use<> {
         let mut follows = self.stage.subscribe();
         async move {
@@ -72,18 +73,18 @@ impl Drain {
         }
     }
 
-    /// A port at which clients are let in, as long as this is kept.
+    /// Counts an open client listener until the guard is dropped.
     pub(crate) fn door(node: &Arc<Node>) -> Counted {
         Counted::new(node, |drain| &drain.doors)
     }
 
-    /// A connection over HTTP, as long as this is kept.
+    /// Counts an open HTTP connection until the guard is dropped.
     pub(crate) fn page(node: &Arc<Node>) -> Counted {
         Counted::new(node, |drain| &drain.pages)
     }
 }
 
-/// Something that the end waits for.
+/// A guard for something that the shutdown waits for.
 pub(crate) struct Counted {
     node: Arc<Node>,
     among: fn(&Drain) -> &AtomicUsize,

@@ -1,7 +1,7 @@
-//! What a node has come to hold, and what it has ceased to: said to the others together.
+//! Collects the partitions that a node has bootstrapped or dropped, so that they are announced in batches.
 //!
-//! Each word of it is a new picture of the cluster for every node, and partitions are filled by the hundred: one word
-//! for each kept four nodes busy for seconds, and fifty words a second kept five busy with little else.
+//! Each announcement gives every node a new view, and partitions are bootstrapped by the hundred. One announcement per
+//! partition keeps four nodes busy for seconds, and fifty a second leave five nodes time for little else.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, PoisonError};
@@ -11,18 +11,18 @@ use tokio::sync::Notify;
 
 #[derive(Debug, Default)]
 pub(crate) struct Holdings {
-    /// What is to be said, and by which decisions on who owns what it was found.
+    /// The unannounced changes, each with the placement under which it happened.
     changed: Mutex<BTreeMap<PartitionId, (Presence, Option<u64>)>>,
     pub(crate) has_changed: Notify,
 }
 
 impl Holdings {
-    /// The node holds all of the partition, by these decisions on who owns what.
+    /// Records that the node holds the whole partition, under this placement.
     pub(crate) fn is_filled(&self, partition: PartitionId, placement: u64) {
         self.note(partition, (Presence::In, Some(placement)));
     }
 
-    /// The node holds nothing of it any more, or not everything.
+    /// Records that the node no longer holds the whole partition.
     pub(crate) fn is_dropped(&self, partition: PartitionId) {
         self.note(partition, (Presence::Out, None));
     }

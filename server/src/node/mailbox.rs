@@ -15,24 +15,24 @@ use crate::peer::transit::HeldUp;
 use crate::storage::disk::Progress;
 
 impl Node {
-    /// Asks the replicas, as a client's command does; from any thread and runtime.
+    /// Sends a request to the replicas, as a client's command does. Works from any thread and runtime.
     pub fn ask(&self, request: Request) -> impl Future<Output = Answer> + Send + use<> {
         let (waits, answer) = oneshot::channel();
         let worker = worker_of(request.partition, self.workers());
         self.tell(worker, ToWorker::AskFromOutside { request, waits });
-        // A worker ends only with the process.
+        // A worker exits only with the process.
         async move { answer.await.unwrap_or(Answer::Failed(Failure::NotAnOwner)) }
     }
 }
 
-/// What reaches a worker from other threads. Bounded by what sends it: each connection has a limited number of
-/// requests under way, each peer link a limited queue.
+/// A message to a worker from another thread. The senders bound the queue: each connection limits its requests in
+/// flight, and each peer link its queue.
 pub enum ToWorker {
-    /// For the replica core.
+    /// An event for the replica core.
     Event(Event),
-    /// From another node.
+    /// A message from another node.
     Peer(FromPeer),
-    /// From the disk thread.
+    /// Progress of the disk thread.
     Disk(Progress),
     /// A request of another worker's connection.
     Ask {
@@ -40,32 +40,32 @@ pub enum ToWorker {
         request: Request,
         /// The worker that waits.
         worker: usize,
-        /// What the answer must name.
+        /// The id that the answer must carry.
         id: RequestId,
-        /// The number of the connection.
+        /// The client id.
         client: Option<u64>,
     },
-    /// A request of somebody outside the workers.
+    /// A request from a thread that is not a worker.
     AskFromOutside {
         /// The request.
         request: Request,
-        /// Who waits.
+        /// Receives the answer.
         waits: oneshot::Sender<Answer>,
     },
-    /// The answer to a request this worker has passed on.
+    /// The answer to a request that this worker forwarded.
     Answered {
-        /// Which request.
+        /// The request's id.
         id: RequestId,
-        /// What came of it.
+        /// The answer.
         answer: Answer,
-        /// What it holds until it is taken.
+        /// The memory reserved for the answer until it is received.
         weight: Reservation,
     },
-    /// A new connection, by TLS or not, and its place.
+    /// A new connection, with its TLS acceptor, if any, and its permit.
     Accept(std::net::TcpStream, Option<TlsAcceptor>, ConnectionPermit),
     /// Mint under another incarnation.
     Reincarnate(Incarnation),
-    /// The node ends: hand everything to the disk, and say so.
+    /// The node is shutting down: submit all staged writes to the disk, then signal.
     HandOver(oneshot::Sender<()>),
     /// One of many requests of a command that runs outside a worker's turn.
     AskWithin {
@@ -82,14 +82,14 @@ pub enum ToWorker {
 pub struct FromPeer {
     pub(crate) from: NodeId,
     pub(crate) message: Box<Message>,
-    /// It has to hear when this is dealt with.
+    /// Returns flow-control credit once the message is processed.
     pub(crate) owed: CreditGuard,
-    /// Since when it waits here.
+    /// The time at which it arrived.
     pub(crate) since: Instant,
     pub(crate) held_up: HeldUp,
 }
 
-/// The worker that has a partition.
+/// Returns the index of the worker that serves a partition.
 #[must_use]
 pub fn worker_of(partition: PartitionId, workers: usize) -> usize {
     usize::from(partition.number()) % workers

@@ -8,7 +8,7 @@ use crate::config::notify_flags::{CONCURRENCY, EVERYWHERE, Flags, KEYEVENT, KEYS
 use crate::node::Node;
 
 impl Notifications {
-    /// Tells of an event, by its name.
+    /// Publishes an event, if its class is enabled.
     pub fn tell(&self, event: &str, key: &[u8], to: &Node) {
         let flags = self.flags();
         if flags == Flags::default() {
@@ -32,7 +32,7 @@ impl Notifications {
         }
     }
 
-    /// Tells of what was noted of a write.
+    /// Publishes the events of a write.
     pub fn tell_all(&self, notes: &[WriteNote], to: &Node) {
         for WriteNote { key, what } in notes {
             match what {
@@ -43,7 +43,7 @@ impl Notifications {
         }
     }
 
-    /// Tells of a merge.
+    /// Publishes the events of a merge.
     pub fn tell_merge(&self, report: &MergeReport, to: &Node) {
         if self.flags().has(CONCURRENCY) {
             let note = &report.note;

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::{Mutex, PoisonError};
 use std::time::Instant;
 
-/// What one task is doing, and how its last round went.
+/// The state of one task, and the result of its last round.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct TaskState {
     pub(crate) is_running: bool,

@@ -2,13 +2,13 @@
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-/// The same, exactly.
+/// Returns the time since the Unix epoch.
 #[must_use]
 pub fn wall() -> Duration {
     SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default()
 }
 
-/// Milliseconds since 1970, as this machine believes.
+/// Returns the milliseconds since the Unix epoch, by this machine's clock.
 #[must_use]
 pub fn wall_ms() -> u64 {
     wall().as_millis() as u64

@@ -1,28 +1,29 @@
-//! How many files the process may have open. Each connection is one, and a node ends where its storage cannot open another.
+//! Divides the process's open-file limit. Each connection takes a descriptor, and a node exits if its storage cannot
+//! open a file.
 
 use std::sync::LazyLock;
 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
-/// So many are not for clients, but for the storage, other nodes and HTTP; half of all where there are few.
+/// Descriptors reserved for storage, peers and HTTP; half of all if the limit is low.
 const RESERVED_FILES: u64 = 4_096;
-/// Each other kind of connection that anybody can open has an eighth of all at most.
+/// Each other kind of incoming connection gets at most an eighth of the limit.
 const SHARES: u64 = 8;
 
-/// As many as the system allows, if it is asked.
+/// The open-file limit, after raising it to the hard limit.
 static FILES: LazyLock<u64> = LazyLock::new(|| {
     let Rlimit { maximum, .. } = getrlimit(Resource::Nofile);
-    // Where that is refused, it stays as it was.
+    // If this fails, the limit stays as it was.
     let _ = setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum });
     getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX)
 });
 
-/// How many of them clients may have.
+/// Returns the number of descriptors that clients may use.
 pub(crate) fn for_clients() -> u64 {
     *FILES - RESERVED_FILES.min(*FILES / 2)
 }
 
-/// So many connections of another kind, or as many as there are files for.
+/// Caps a connection limit of another kind by its share of the descriptors.
 pub(crate) fn for_others(wanted: usize) -> usize {
     wanted.min(usize::try_from(*FILES / SHARES).unwrap_or(usize::MAX))
 }

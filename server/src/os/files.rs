@@ -14,7 +14,7 @@ pub(crate) fn read_text(path: &Path) -> io::Result<Vec<u8>> {
     let mut bytes = Vec::new();
     File::open(path)?.take(TEXT_BYTES + 1).read_to_end(&mut bytes)?;
     if bytes.len() as u64 > TEXT_BYTES {
-        return Err(io::Error::new(ErrorKind::FileTooLarge, format!("it has more than {TEXT_BYTES} bytes")));
+        return Err(io::Error::new(ErrorKind::FileTooLarge, format!("it is larger than {TEXT_BYTES} bytes")));
     }
     let text = match &bytes[..] {
         [0xff, 0xfe, rest @ ..] => from_utf16(rest, u16::from_le_bytes)?,
@@ -29,7 +29,10 @@ fn from_utf16(bytes: &[u8], unit: fn([u8; 2]) -> u16) -> io::Result<Vec<u8>> {
     let (pairs, odd) = bytes.as_chunks();
     match char::decode_utf16(pairs.iter().copied().map(unit)).collect::<Result<String, _>>() {
         Ok(text) if odd.is_empty() => Ok(text.into_bytes()),
-        _ => Err(io::Error::new(ErrorKind::InvalidData, "it begins as UTF-16 but is not: save it as UTF-8")),
+        _ => Err(io::Error::new(
+            ErrorKind::InvalidData,
+            "it has a UTF-16 byte order mark but is not UTF-16: save it as UTF-8",
+        )),
     }
 }
 

@@ -1,4 +1,4 @@
-//! What the process says of itself on standard error: one line per event, for people or for machines.
+//! Logging to standard error: one line per event, as text or JSON.
 
 use std::io::{IsTerminal as _, Write, stderr};
 
@@ -8,45 +8,45 @@ use tracing_subscriber::EnvFilter;
 use tracing_subscriber::filter::{LevelFilter, ParseError};
 use tracing_subscriber::fmt::MakeWriter;
 
-/// What the storage says below a warning is of use to those who work on it.
+/// The storage engines' messages below `warn` help only their developers.
 const QUIET: &str = "fjall=warn,lsm_tree=warn";
 
-/// How an event is written.
+/// The format of log lines.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
 pub enum LogFormat {
-    /// Time, level, a sentence, and its fields as `name=value`.
+    /// Time, level, message, and fields as `name=value`.
     #[default]
     Text,
-    /// An object per line: `timestamp`, `level`, `message`, and each field by its name.
+    /// One JSON object per line: `timestamp`, `level`, `message` and the fields.
     Json,
 }
 
 fn filter(level: &str) -> Result<EnvFilter, ParseError> {
-    // What is said later in a filter counts: who asks for more of the storage gets it.
+    // Later directives win, so a filter can still raise the storage engines' level.
     EnvFilter::try_new(format!("{QUIET},{level}"))
 }
 
-/// Takes a level, or a filter.
+/// Validates a level or a filter.
 pub(crate) fn check_level(level: &str) -> Result<String, String> {
-    // Any other word would be taken for the name of a module, and nothing else be logged.
+    // Any other word would be read as a module name, which would silence all other logging.
     let says_level = |part: &str| part.contains('=') || (!part.is_empty() && part.parse::<LevelFilter>().is_ok());
     match filter(level) {
         Ok(_) if level.split(',').all(says_level) => Ok(level.to_owned()),
-        _ => Err("it takes error, warn, info, debug, trace, or a filter such as info,server=debug".to_owned()),
+        _ => Err("expected error, warn, info, debug, trace, or a filter such as info,server=debug".to_owned()),
     }
 }
 
-/// What stands before an error in systemd's journal.
+/// The prefix of an error in systemd's journal.
 const ERROR: &str = "<3>";
 
-/// Does systemd's journal read what is written to standard error?
+/// Returns whether standard error goes to systemd's journal.
 fn is_journal() -> bool {
     rustix::fs::fstat(stderr()).is_ok_and(|stat| {
         std::env::var("JOURNAL_STREAM").is_ok_and(|stream| stream == format!("{}:{}", stat.st_dev, stat.st_ino))
     })
 }
 
-/// Says why the process ends.
+/// Prints the reason that the process exits.
 pub fn say_last(why: &str) {
     let line = Line { priority: if is_journal() { ERROR } else { "" }, has_colours: false };
     line.print(&format!("dotted: {why}"));
@@ -71,7 +71,7 @@ fn escaped(text: &str, keeps_colours: bool) -> String {
     line
 }
 
-/// Is it a control character, or a line or paragraph separator?
+/// Returns whether the character is a control character, or a line or paragraph separator.
 pub(crate) fn is_control(character: char) -> bool {
     character.is_control() || matches!(character, '\u{2028}' | '\u{2029}')
 }
@@ -104,7 +104,7 @@ impl Write for Line {
     }
 }
 
-/// Standard error, and who reads it.
+/// Standard error, and whether it is a journal or a terminal.
 struct Output {
     is_journal: bool,
     has_colours: bool,
@@ -129,7 +129,7 @@ impl MakeWriter<'_> for Output {
     }
 }
 
-/// Logs from now on.
+/// Installs the global logger.
 pub fn start(level: Option<&str>, format: LogFormat) {
     let from_environment =
         || std::env::var(EnvFilter::DEFAULT_ENV).ok().and_then(|level| filter(&check_level(&level).ok()?).ok());

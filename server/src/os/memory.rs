@@ -1,6 +1,6 @@
 //! The process's memory use.
 
-/// What the process holds in memory now, and has at most; in bytes, 0 where the system does not say.
+/// Returns the current and the peak resident size in bytes, or 0 if the system does not report them.
 pub(crate) fn memory() -> (u64, u64) {
     let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
     let kibibytes = |name: &str| {

@@ -1,14 +1,14 @@
 //! Signals: SIGINT and SIGTERM shut a node down, and SIGHUP reloads its certificates and its ACL file.
 //!
-//! They are caught before the node says that it takes connections: whoever has read that may ask it to end at once, and
-//! a signal that nobody has caught ends a process without a word to anybody.
+//! The handlers are installed before the node logs that it is ready. A supervisor may signal it at once, and an
+//! uncaught signal would kill it without notice to clients or peers.
 
 use tokio::runtime::{Builder, Runtime};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
 use crate::error::Error;
 
-/// The signals, from when they were caught on.
+/// The SIGINT and SIGTERM handlers.
 #[derive(Debug)]
 pub struct Signals {
     ends: Signal,
@@ -16,8 +16,7 @@ pub struct Signals {
 }
 
 impl Signals {
-    /// Catches them: from now on none ends the process by itself. They are waited for on the runtime that comes with
-    /// them.
+    /// Installs the handlers, so that neither signal kills the process. Wait for them on the returned runtime.
     ///
     /// # Errors
     /// [`Error::Thread`] if they cannot be caught.
@@ -31,7 +30,7 @@ impl Signals {
         Ok((runtime, signals))
     }
 
-    /// Returns at the next of them, also if it came before this was called.
+    /// Waits for the next signal, including one that arrived before this call.
     pub async fn next(&mut self) {
         tokio::select! {
             _ = self.ends.recv() => {}
@@ -40,7 +39,7 @@ impl Signals {
     }
 }
 
-/// SIGHUP, from when it was caught on. It is caught before the node starts, as recovery can take minutes.
+/// The SIGHUP handler. It is installed before the node starts, because recovery can take minutes.
 #[derive(Debug)]
 pub struct Hangups {
     pub(crate) runtime: Runtime,

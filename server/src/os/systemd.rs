@@ -1,19 +1,19 @@
-//! What is told to systemd (`Type=notify`): that the node takes connections, and that it is about to end.
+//! Notifies systemd (`Type=notify`) that the node is ready or is stopping.
 //!
-//! The socket's name is in `NOTIFY_SOCKET`; without one nobody wants to know.
+//! The socket's name is in `NOTIFY_SOCKET`. Without it, nothing is sent.
 
 use std::os::unix::net::UnixDatagram;
 
 use replica::LAST_WORDS_MS;
 
-/// The node takes connections.
+/// Reports that the node accepts connections.
 pub fn ready() {
     tell("READY=1");
 }
 
-/// The node is about to end; what is under way may take so long.
+/// Reports that the node is shutting down, and extends systemd's timeout to cover the drain.
 pub fn stopping(drain_ms: u64) {
-    // systemd waits a second longer than the node does for its clients and for other nodes', for the disk.
+    // Allow a second for the disk, beyond the time that the node waits for clients and forwarded requests.
     tell(&format!("STOPPING=1\nEXTEND_TIMEOUT_USEC={}", (drain_ms + LAST_WORDS_MS / 2 + 1_000) * 1_000));
 }
 
@@ -24,7 +24,7 @@ fn tell(state: &str) {
         None => socket.send_to(state.as_bytes(), &name),
     });
     if let Err(why) = sent {
-        tracing::warn!("NOTIFY_SOCKET cannot be told {state}: {why}");
+        tracing::warn!("cannot send {state} to NOTIFY_SOCKET: {why}");
     }
 }
 

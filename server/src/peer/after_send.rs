@@ -1,8 +1,8 @@
-//! What is done once the frames that were sent before it have left the process.
+//! Work that runs after the frames queued before it have left the process.
 //!
-//! A node stores a write only after it has told the other owners. One that is killed then has nothing on its disk of which
-//! they have not heard, and they may repeat what it has not answered: it does not come back with a second copy, which nobody
-//! could have replaced or removed meanwhile. No lane is waited for: one whose other end takes nothing holds up nothing.
+//! A node stores a write only after sending it to the other owners. If the node is killed, its disk holds nothing that
+//! they have not received, so they may retry what it did not answer. It cannot return with a second copy that no client
+//! could have replaced or removed meanwhile. No lane is waited for, so a stalled peer delays nothing.
 
 use std::sync::OnceLock;
 
@@ -10,19 +10,19 @@ use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};
 
 type Work = Box<dyn FnOnce() + Send>;
 
-/// Work that waits for the lanes to have had their turn; no more than two pieces of each worker.
+/// Work that waits for the lanes' tasks to run: at most two pieces per worker.
 #[derive(Default)]
 pub(crate) struct AfterSend(OnceLock<UnboundedSender<Work>>);
 
 impl AfterSend {
-    /// There are lanes from now on, whose tasks run on this thread.
+    /// Starts the queue on the thread that runs the lanes' tasks.
     pub(crate) fn begin(&self) {
         self.0.get_or_init(|| {
             let (sender, mut queue) = unbounded_channel::<Work>();
             tokio::task::spawn_local(async move {
                 let mut due = Vec::new();
                 while queue.recv_many(&mut due, usize::MAX).await > 0 {
-                    // Whatever was put into a lane before has woken its task.
+                    // Every frame queued earlier has woken its lane's task.
                     tokio::task::yield_now().await;
                     due.drain(..).for_each(|work| work());
                 }
@@ -31,7 +31,7 @@ impl AfterSend {
         });
     }
 
-    /// Does the work then, in the order in which it was given.
+    /// Queues work. It runs in order.
     pub(super) fn push(&self, work: impl FnOnce() + Send + 'static) {
         match self.0.get() {
             // The task ends only with the process.

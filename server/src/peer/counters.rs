@@ -1,8 +1,8 @@
-//! What happens at the peer port and is nobody's answer: counted, for INFO and the metrics.
+//! Counters of peer events that no client reply shows, for `INFO` and the metrics.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// The counters.
+/// Counters of refused connections, dropped frames and other peer events.
 #[derive(Debug, Default)]
 pub struct Counters {
     refused: AtomicU64,
@@ -47,12 +47,12 @@ impl Counters {
         self.refused_to_stand_in.fetch_add(writes, Ordering::Relaxed);
     }
 
-    /// A worker keeps so much for owners that do not answer, and kept so much before.
+    /// Records the change in a worker's stand-in bytes.
     pub(super) fn stands_in(&self, before_bytes: u64, bytes: u64) {
         self.standing_bytes.fetch_add(bytes.wrapping_sub(before_bytes), Ordering::Relaxed);
     }
 
-    /// How much this node keeps for owners that do not answer.
+    /// Returns the bytes that this node holds for unreachable owners.
     #[must_use]
     pub fn standing_bytes(&self) -> u64 {
         self.standing_bytes.load(Ordering::Relaxed)
@@ -70,55 +70,43 @@ impl Counters {
         self.alarms.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// Each with its name and what it counts.
+    /// Returns each counter's name, help text and value.
     #[must_use]
     pub fn all(&self) -> [(&'static str, &'static str, u64); 10] {
         let of = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
         [
-            (
-                "peers_refused",
-                "Connections at the peer port that were refused, with a reason in the log",
-                of(&self.refused),
-            ),
-            ("peer_frames_broken", "Connections of peers that ended with a frame that is none", of(&self.broken)),
-            (
-                "peers_silent",
-                "Connections of peers that were ended because nothing came on them any more",
-                of(&self.silent),
-            ),
+            ("peers_refused", "Connections refused at the peer port; the log gives the reason", of(&self.refused)),
+            ("peer_frames_broken", "Peer connections closed because of an invalid frame", of(&self.broken)),
+            ("peers_silent", "Peer connections closed because they went silent", of(&self.silent)),
             (
                 "peer_frames_dropped_full",
-                "Frames for peers that were dropped, the queue being full",
+                "Outgoing peer frames dropped because the queue was full",
                 of(&self.dropped_full),
             ),
-            (
-                "peer_frames_dropped_late",
-                "Frames for peers that were dropped, having waited too long",
-                of(&self.dropped_late),
-            ),
+            ("peer_frames_dropped_late", "Peer frames dropped because they waited too long", of(&self.dropped_late)),
             (
                 "peer_frames_of_strangers",
-                "Frames of nodes that are no members of the cluster, which were dropped",
+                "Frames dropped because their sender is not a cluster member",
                 of(&self.strange),
             ),
             (
                 "stand_in_refused",
-                "Writes for owners that do not answer which this node did not keep, as it keeps as much as it may",
+                "Writes for unreachable owners that this node refused because it reached stand-in-bytes",
                 of(&self.refused_to_stand_in),
             ),
             (
                 "peer_claims",
-                "Messages of peers that knew of events of this run which this node has not written; it went on as another",
+                "Peer messages rejected for claiming unknown events or the replacement of a live node",
                 of(&self.claimed),
             ),
             (
                 "peer_clocks_ahead",
-                "Minutes in which a peer wrote under dates more than a minute after this machine's clock",
+                "Minutes in which a peer's timestamps were more than a minute ahead of this machine's clock",
                 of(&self.ahead),
             ),
             (
                 "alarms",
-                "What must not happen and did, with a reason in the log: damage, events that cannot be",
+                "Invariant violations, such as damage or impossible events; the log gives the reason",
                 of(&self.alarms),
             ),
         ]

@@ -1,13 +1,13 @@
-//! Credit: how much a node may have sent on a lane that the other has not dealt with yet.
+//! Credit-based flow control: limits the bytes sent on a lane that the receiver has not processed yet.
 //!
 //! ```text
-//! sender --frames for workers--> receiver --inbox--> worker: dealt with, and room for it on the disk
-//!        <------ bytes:u64 LE, dealt with on this connection so far ------------------'
+//! sender --frames for workers--> receiver --inbox--> worker: processed, and the disk has room
+//!        <------ bytes:u64 LE, total processed on this connection ------'
 //! ```
-//! So what a slow node cannot take waits at those who send it, where it ends when nobody waits for it any more, and
-//! nobody's reading has to stop: gossip costs no credit, and a node that is behind is still heard, and hears. It is told
-//! every now and then, also if there is nothing new: so the sender knows that somebody is there. A word that the receiver
-//! cannot have said ends the connection. (Earlier releases say as `u32` how much more may follow, once it is much.)
+//! Frames that a slow node cannot take wait at the sender, which drops them when they time out. The receiver never
+//! stops reading: gossip costs no credit, so a node that is behind stays in contact. The receiver also reports
+//! periodically when nothing has changed, as a heartbeat. An impossible report closes the connection. (Earlier releases
+//! report a `u32` increment, and only once it is large.)
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -20,13 +20,13 @@ use crate::peer::HEARTBEAT_TIME;
 use crate::peer::frame::invalid;
 use crate::peer::lane::Lane;
 
-/// What is dealt with is told once it is this part of all there may be.
+/// The receiver reports each time it has processed this fraction of the credit.
 const TOLD_IN_PARTS: usize = 8;
-/// What a frame costs beside its bytes: it is an allocation or two, and a place in a worker's inbox.
+/// The overhead of a frame: an allocation or two, and a slot in a worker's inbox.
 pub(super) const FRAME_COSTS_BYTES: usize = 256;
 
 impl Lane {
-    /// How many bytes may be under way. One frame always may beside a little, however large it is.
+    /// The limit on bytes in flight. One frame of any size may always follow a small amount.
     pub(super) fn credit_bytes(self) -> usize {
         match self {
             Self::Requests => 8 * 1024 * 1024,
@@ -34,7 +34,7 @@ impl Lane {
         }
     }
 
-    /// What is less than a part may never be told of: it is as good as nothing.
+    /// Less than one part may never be reported, so it counts as nothing.
     fn has_room(self, under_way_bytes: usize, more_bytes: usize) -> bool {
         under_way_bytes < self.part_bytes() || under_way_bytes + more_bytes <= self.credit_bytes()
     }
@@ -53,7 +53,7 @@ pub(crate) struct Credit {
     is_due: Notify,
 }
 
-/// A frame that has been received and not dealt with: when this is dropped, it has been.
+/// The credit held by a received frame. Dropping it marks the frame as processed.
 #[derive(Debug)]
 pub struct CreditGuard {
     credit: Arc<Credit>,
@@ -66,7 +66,7 @@ impl Credit {
         Arc::new(Self { lane, owed_bytes, dealt_with_bytes, is_due: Notify::new() })
     }
 
-    /// A frame has come; nothing if there was no credit for it.
+    /// Charges a received frame. Returns `None` if it exceeds the credit.
     pub(crate) fn owe(self: &Arc<Self>, bytes: usize) -> Option<CreditGuard> {
         let bytes = bytes + FRAME_COSTS_BYTES;
         let before = self.owed_bytes.fetch_add(bytes, Ordering::AcqRel);
@@ -74,7 +74,7 @@ impl Credit {
         self.lane.has_room(before, bytes).then_some(owed)
     }
 
-    /// Tells the sender what was dealt with, as long as it is there.
+    /// Reports the processed bytes to the sender until the connection closes.
     pub(crate) async fn tell(&self, mut stream: impl AsyncWrite + Unpin, is_watched: bool) {
         let mut in_all_bytes = 0_u64;
         loop {
@@ -118,7 +118,7 @@ pub(super) struct UnderWay {
     is_watched: bool,
     sent_bytes: u64,
     dealt_with_bytes: u64,
-    /// What has been read of the next word of the receiver.
+    /// The partly read next report.
     word: Vec<u8>,
 }
 
@@ -127,7 +127,7 @@ impl UnderWay {
         Self { lane, is_watched, sent_bytes: 0, dealt_with_bytes: 0, word: Vec::new() }
     }
 
-    /// May a frame of so many bytes follow?
+    /// Returns whether a frame of this size may be sent.
     pub(super) fn has_room(&self, bytes: usize) -> bool {
         self.lane.has_room((self.sent_bytes - self.dealt_with_bytes) as usize, bytes + FRAME_COSTS_BYTES)
     }
@@ -136,17 +136,17 @@ impl UnderWay {
         self.sent_bytes += (bytes + FRAME_COSTS_BYTES) as u64;
     }
 
-    /// The receiver has said something.
+    /// Handles bytes from the receiver.
     ///
     /// # Errors
-    /// [`InvalidData`](std::io::ErrorKind::InvalidData) if it has dealt with less than it had before, or with more than
-    /// was sent.
+    /// [`InvalidData`](std::io::ErrorKind::InvalidData) if a report is lower than the last, or higher than what was
+    /// sent.
     pub(super) fn hear(&mut self, bytes: &[u8]) -> std::io::Result<()> {
         self.word.extend_from_slice(bytes);
         while let Some(told_bytes) = self.next_word() {
             if !(self.dealt_with_bytes..=self.sent_bytes).contains(&told_bytes) {
                 return Err(invalid(format!(
-                    "it says that it has dealt with {told_bytes} bytes, after {} of {}",
+                    "invalid credit report: {told_bytes} bytes processed, after {} of {} sent",
                     self.dealt_with_bytes, self.sent_bytes
                 )));
             }
@@ -155,7 +155,7 @@ impl UnderWay {
         Ok(())
     }
 
-    /// What it says to have dealt with in all.
+    /// Parses the next report as a total of processed bytes.
     fn next_word(&mut self) -> Option<u64> {
         if self.is_watched {
             let word = *self.word.first_chunk()?;
@@ -165,7 +165,7 @@ impl UnderWay {
         let word = *self.word.first_chunk()?;
         self.word.drain(..word.len());
         let more_bytes = u32::from_le_bytes(word);
-        // Less than a part is never told of.
+        // Less than one part is never reported.
         let is_said = more_bytes as usize >= self.lane.part_bytes();
         Some(if is_said { self.dealt_with_bytes + u64::from(more_bytes) } else { u64::MAX })
     }

@@ -1,4 +1,5 @@
-//! Faults on request: links cut, slowed or lossy, for demonstrations and tests. The order itself ignores them.
+//! Injected network faults, for demonstrations and tests: netsplits, delay and loss. The frames that set faults are
+//! exempt from them.
 
 use std::collections::BTreeSet;
 
@@ -10,14 +11,14 @@ use serde::{Deserialize, Serialize};
 pub struct Faults {
     /// These nodes are separated from all others.
     pub cut: BTreeSet<NodeId>,
-    /// Every message between nodes takes so much longer.
+    /// The delay added to every message between nodes.
     pub delay_ms: u32,
-    /// So many of a hundred messages between nodes are lost.
+    /// The percentage of messages between nodes that are dropped.
     pub drop_percent: u8,
 }
 
 impl Faults {
-    /// Are the two on different sides of the cut?
+    /// Returns whether two nodes are on different sides of the netsplit.
     #[must_use]
     pub fn separate(&self, one: NodeId, other: NodeId) -> bool {
         self.cut.contains(&one) != self.cut.contains(&other)

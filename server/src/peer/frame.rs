@@ -4,11 +4,10 @@
 //! frame = length:u32 | crc32(payload):u32 | payload = postcard(value)        both little-endian
 //! ```
 //!
-//! Once two nodes have met, the sum is mixed with the frame's place in its connection ([`Sequence`]), and two more words
-//! stand before the payload: when the frame was sent ([`Transit`](super::transit)), and the crc32 of the three before it, so
-//! that of a damaged length nothing is waited for. An empty payload says that the sender is there.
-//! A frame whose sum is wrong ends the connection before anything of it is believed: what was in it is lost as on any
-//! network.
+//! After the handshake, the checksum is mixed with the frame's position in its connection ([`Sequence`]), and two more
+//! words precede the payload: the send time ([`Transit`](super::transit)), and the crc32 of the three words before it,
+//! so that a reader never waits on a damaged length. An empty payload is a heartbeat. A bad checksum closes the
+//! connection before any of the frame is used; its contents are lost, as on any network.
 
 use std::time::{Duration, Instant};
 
@@ -24,33 +23,32 @@ use crate::peer::SILENT_TIME;
 use crate::peer::fault::Faults;
 use crate::peer::sequence::Sequence;
 
-/// The greatest frame: a key's state, or a batch of anti-entropy with one greatest value in it.
+/// The largest frame: a key's state, or an anti-entropy batch with one value of the maximum size.
 pub(crate) const FRAME_BYTES: usize = 256 * 1024 * 1024;
-/// The greatest of a node that is no member: it has little to say.
+/// The largest frame from a non-member.
 pub(crate) const STRANGER_FRAME_BYTES: usize = 256 * 1024;
-/// How much of a frame comes in a second at least, beside what comes in any case until a connection is given up. The story: one
-/// was announced 16 MiB longer than it was, with right sums; what was said after it was taken for its end, and two nodes
-/// were strangers to each other for minutes.
+/// The minimum rate at which a frame must arrive, after a grace of `SILENT_TIME`. Otherwise a frame that announces too
+/// great a length would swallow the following frames for minutes.
 const SLOWEST_BYTES_PER_S: usize = 128 * 1024;
-/// Most frames have less, and are written without growing.
+/// The initial buffer size, which fits most frames.
 const USUAL_BYTES: usize = 320;
-/// Length and sum.
+/// Length and checksum.
 const HEAD_BYTES: usize = 8;
-/// What says that the sender is there: nothing, and the sum of nothing.
+/// A heartbeat: an empty payload and its checksum.
 pub(super) const BEAT: &[u8] = &[0; HEAD_BYTES];
 
-/// What nodes send each other once they have met. New variants come at the end, with a new version of the protocol.
+/// A message between nodes after the handshake. New variants go at the end and need a new protocol version.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub enum PeerFrame {
-    /// For the replica core.
+    /// A message for the replica core.
     Core(Box<Message>),
-    /// For the membership machine.
+    /// A message for the membership state machine.
     Gossip(Gossip),
     /// A published message.
     Publish(Topic, Vec<u8>, Vec<u8>),
-    /// These faults are in force from now on; say when they are.
+    /// Sets the injected faults, and asks for an acknowledgement with this ticket.
     Faults(u64, Faults),
-    /// They are.
+    /// Acknowledges [`PeerFrame::Faults`].
     FaultsSet(u64),
 }
 
@@ -66,7 +64,7 @@ pub(crate) fn encode<T: Serialize>(value: &T) -> Vec<u8> {
     out
 }
 
-/// Puts a frame behind those that are written with it.
+/// Appends a frame to a write buffer.
 pub(super) fn append(out: &mut Vec<u8>, frame: &[u8], sequence: &mut Sequence) {
     let start = out.len();
     let (head, payload) = frame.split_at(HEAD_BYTES);
@@ -83,7 +81,7 @@ pub(super) fn append(out: &mut Vec<u8>, frame: &[u8], sequence: &mut Sequence) {
     out.extend_from_slice(payload);
 }
 
-/// Reads one frame of a greeting. With it comes what a later version has put behind the value.
+/// Reads one handshake frame. Also returns the bytes that a later version has appended to the value.
 pub(crate) async fn read_handshake<T: DeserializeOwned>(
     stream: &mut (impl AsyncRead + Unpin),
 ) -> std::io::Result<(T, Vec<u8>)> {
@@ -92,8 +90,8 @@ pub(crate) async fn read_handshake<T: DeserializeOwned>(
     Ok((value, more.to_vec()))
 }
 
-/// Reads the next frame of a connection that says something, and says how many bytes it took. How large it may be is
-/// asked when it comes. What is behind the value belongs to a later version, and is no matter.
+/// Reads the next frame that is not a heartbeat, and returns it with its size. The limit is evaluated when the frame
+/// arrives. Bytes after the value belong to a later version and are ignored.
 pub(crate) async fn read<T: DeserializeOwned>(
     stream: &mut (impl AsyncRead + Unpin),
     sequence: &mut Sequence,
@@ -107,7 +105,7 @@ pub(crate) async fn read<T: DeserializeOwned>(
     }
 }
 
-/// What has no bytes yet takes no memory, however long the frame is to be.
+/// Reads a payload. The buffer's pages are touched only as bytes arrive, whatever length is announced.
 async fn read_payload(
     stream: &mut (impl AsyncRead + Unpin),
     limit_bytes: impl Fn() -> usize,
@@ -116,7 +114,7 @@ async fn read_payload(
     let (mut head, head_bytes) = ([0; HEAD_BYTES + 4], HEAD_BYTES + if sequence.transit().is_some() { 4 } else { 0 });
     stream.read_exact(&mut head[..head_bytes]).await?;
     if sequence.is_watched() && stream.read_u32_le().await? != crc32fast::hash(&head[..head_bytes]) {
-        return Err(invalid("the head of a frame whose sum is wrong: it was damaged"));
+        return Err(invalid("a frame header has a bad checksum: it was damaged"));
     }
     let [len, sum, sent_ms] =
         [0, 4, 8].map(|at| u32::from_le_bytes([head[at], head[at + 1], head[at + 2], head[at + 3]]));
@@ -126,7 +124,7 @@ async fn read_payload(
     let (len, place) = (len as usize, sequence.next());
     let limit_bytes = limit_bytes();
     if len > limit_bytes {
-        return Err(invalid(format!("a frame of {len} bytes, the limit is {limit_bytes}")));
+        return Err(invalid(format!("a frame of {len} bytes is over the limit of {limit_bytes}")));
     }
     let mut bytes = Vec::with_capacity(len);
     let mut payload = stream.take(len as u64);
@@ -134,7 +132,7 @@ async fn read_payload(
     if len > 0 && payload.read_buf(&mut bytes).now_or_never().transpose()? != Some(len) {
         let time = SILENT_TIME + Duration::from_secs((len / SLOWEST_BYTES_PER_S) as u64);
         timeout(time, payload.read_to_end(&mut bytes)).await.map_err(|_| {
-            invalid(format!("a frame of {len} bytes of which {} s have not brought the end", time.as_secs()))
+            invalid(format!("a frame of {len} bytes was still incomplete after {} s", time.as_secs()))
         })??;
     }
     if bytes.len() < len {
@@ -142,21 +140,21 @@ async fn read_payload(
     }
     if crc32fast::hash(&bytes) ^ place != sum {
         return Err(invalid(format!(
-            "a frame of {len} bytes whose sum is wrong: it was damaged, or is not the next one of this connection"
+            "a frame of {len} bytes has a bad checksum: it was damaged, or is out of sequence on this connection"
         )));
     }
     Ok(bytes)
 }
 
 fn undecoded(why: postcard::Error) -> std::io::Error {
-    invalid(format!("a frame that does not decode: {why}"))
+    invalid(format!("cannot decode a frame: {why}"))
 }
 
 pub(crate) fn invalid(why: impl Into<String>) -> std::io::Error {
     std::io::Error::new(std::io::ErrorKind::InvalidData, why.into())
 }
 
-/// A frame that greets is small.
+/// The largest handshake frame.
 pub(super) const HANDSHAKE_BYTES: usize = 4_096;
 
 #[cfg(test)]
@@ -228,7 +226,7 @@ mod tests {
             let mut damaged = out.clone();
             damaged[beats + bit / 8] ^= 1 << (bit % 8);
             let why = decode_next(&damaged, &mut sequence()).unwrap_err();
-            assert!(why.to_string().contains("the head of a frame"), "{why}");
+            assert!(why.to_string().contains("a frame header"), "{why}");
         }
     }
 

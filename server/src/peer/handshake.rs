@@ -1,14 +1,13 @@
-//! How two nodes meet: which cluster and which node each is, which versions of the protocol it speaks, and what it can
-//! do beyond.
+//! The peer handshake: two nodes exchange their cluster ids, node ids, protocol versions and capabilities.
 //!
 //! ```text
 //! dialler:  "DOTTED" form:u8 | frame(Hello)          listener: frame(Reply::Welcome, salt:u64) or frame(Reply::Refused)
 //! ```
 //!
-//! The form of the greeting never changes, so that nodes of any two versions can tell each other what they speak:
-//! fields are only added at the end, and what a node does not know of is passed over. Both then speak the newest
-//! version that both know; a node can be upgraded as long as its neighbours speak one of its versions. Capabilities are
-//! bits: one is used on a link only if both ends have it, and unknown ones are no matter.
+//! The handshake format never changes, so that any two releases can compare versions: fields are only appended, and
+//! unknown ones are skipped. Both nodes then use the newest version that they share, so a node can be upgraded as long
+//! as its peers speak one of its versions. Capabilities are bits. One is used on a link only if both ends have it, and
+//! unknown ones are ignored.
 
 use std::net::SocketAddr;
 
@@ -18,10 +17,10 @@ use serde::{Deserialize, Serialize};
 use crate::peer::lane::Lane;
 
 pub(crate) const MAGIC: &[u8; 6] = b"DOTTED";
-/// The form of the greeting. (1 to 8 were versions of a protocol that had one greeting each.)
+/// The handshake format. (1 to 8 were protocol versions that each had their own.)
 pub(crate) const FORM: u8 = 9;
 
-/// Versions of the protocol, from one on to another.
+/// An inclusive range of protocol versions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Versions {
     /// The oldest.
@@ -31,10 +30,10 @@ pub struct Versions {
 }
 
 impl Versions {
-    /// Those that this program speaks.
+    /// The versions that this build speaks.
     pub const OURS: Self = Self { oldest: 11, newest: 11 };
 
-    /// The newest that both speak.
+    /// Returns the newest version in both ranges.
     #[must_use]
     pub fn common(self, other: Self) -> Option<u16> {
         let newest = self.newest.min(other.newest);
@@ -42,31 +41,31 @@ impl Versions {
     }
 }
 
-/// How the node that dials presents itself.
+/// The handshake message of the dialling node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Hello {
-    /// What it speaks.
+    /// Its protocol versions.
     pub versions: Versions,
-    /// What it can do.
+    /// Its capabilities.
     pub capabilities: Capabilities,
     /// Its cluster.
     pub cluster: ClusterId,
     /// Its id.
     pub node: NodeId,
-    /// Its run.
+    /// Its incarnation.
     pub incarnation: Incarnation,
-    /// Where it listens for peers.
+    /// Its advertised peer address.
     pub peer_address: SocketAddr,
-    /// What this connection is for.
+    /// The lane that this connection carries.
     pub lane: Lane,
 }
 
-/// How the node that is dialled presents itself.
+/// The handshake message of the accepting node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Welcome {
-    /// What it speaks.
+    /// Its protocol versions.
     pub versions: Versions,
-    /// What it can do.
+    /// Its capabilities.
     pub capabilities: Capabilities,
     /// Its cluster.
     pub cluster: ClusterId,
@@ -74,29 +73,29 @@ pub struct Welcome {
     pub node: NodeId,
 }
 
-/// What the one who dials is told.
+/// The reply to a [`Hello`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Reply {
-    /// Come in.
+    /// The connection is accepted.
     Welcome(Welcome),
-    /// Why not.
+    /// The connection is refused, for this reason.
     Refused(String),
-    /// The id of the one who dials is in use by another: it must not go on.
+    /// The dialling node must stop: its id is in use by another process, or it is no longer a member.
     InUse(String),
 }
 
-/// Why two nodes cannot talk, if they cannot.
+/// Returns the reason if two nodes are incompatible.
 pub(crate) fn differences(theirs: Versions, their_cluster: ClusterId, our_cluster: ClusterId) -> Option<String> {
     if Versions::OURS.common(theirs).is_none() {
         let (ours, Versions { oldest, newest }) = (Versions::OURS, theirs);
         return Some(format!(
-            "it speaks versions {oldest} to {newest} of the peer protocol, this node {} to {}: upgrade by way of a release between the two",
+            "it speaks versions {oldest} to {newest} of the peer protocol, this node {} to {}: upgrade through an intermediate release",
             ours.oldest, ours.newest
         ));
     }
     (!our_cluster.may_meet(their_cluster)).then(|| {
         format!(
-            "one of the two belongs to cluster {their_cluster}, the other to {our_cluster}: only a node with an empty data directory can join"
+            "one node belongs to cluster {their_cluster}, the other to {our_cluster}: only a node with an empty data directory can join"
         )
     })
 }

@@ -1,10 +1,8 @@
-//! Lanes: two connections each way between two nodes, so that bulk never delays what somebody waits for. The one is for
-//! requests, their answers and gossip, the other for what fills and repairs replicas, and for large messages between
-//! them.
+//! Lanes: two connections in each direction between two nodes, so that bulk traffic never delays requests. One carries
+//! requests, answers and gossip; the other carries bootstrap, repair and large messages.
 //!
-//! A lane's queue is bounded in frames and bytes, and a frame that has waited too long is dropped: whoever asked has
-//! given up, and anti-entropy makes up for what was to be told. How much may be under way the other end says
-//! ([`credit`](super::credit)).
+//! A lane's queue is bounded in frames and bytes. A frame that has waited too long is dropped: its caller has given up,
+//! and anti-entropy repairs lost updates. The receiver limits the bytes in flight ([`credit`](super::credit)).
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -23,29 +21,29 @@ use crate::peer::sequence::Sequence;
 use crate::peer::{HEARTBEAT_TIME, MISSED_HEARTBEATS};
 use replica::{Capabilities, TICK_MS};
 
-/// How many frames of a lane wait for a slow peer.
+/// The limit on frames queued for a slow peer.
 const QUEUE_FRAMES: usize = 65_536;
-/// The same in bytes.
+/// The limit on queued bytes.
 const QUEUE_BYTES: usize = 128 * 1024 * 1024;
-/// Larger frames go by the lane for bulk, whatever they are.
+/// Larger replica messages always take the bulk lane.
 pub(super) const BULK_BYTES: usize = 64 * 1024;
-/// How much is written at once.
+/// The size at which the write buffer is flushed.
 const WRITE_BYTES: usize = 256 * 1024;
 
-/// What a connection is for.
+/// The kind of traffic that a peer connection carries.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Lane {
-    /// What somebody waits for, and gossip.
+    /// Requests, answers and gossip.
     Requests,
-    /// What fills and repairs replicas, and what is large.
+    /// Bootstrap, repair and large messages.
     Bulk,
 }
 
 impl Lane {
-    /// Both.
+    /// Both lanes.
     pub const ALL: [Self; 2] = [Self::Requests, Self::Bulk];
 
-    /// The lane of a frame of so many bytes.
+    /// Returns the lane for a frame of this size.
     #[must_use]
     pub fn of(frame: &PeerFrame, bytes: usize) -> Self {
         match frame {
@@ -55,7 +53,7 @@ impl Lane {
         }
     }
 
-    /// How long a frame waits at most.
+    /// Returns the longest time that a frame may wait.
     fn patience(self) -> Duration {
         match self {
             Self::Requests => Duration::from_secs(5),
@@ -66,47 +64,47 @@ impl Lane {
 
 /// A frame that waits to be sent.
 struct Waiting {
-    /// Not before this.
+    /// The earliest time to send it.
     due: Instant,
-    /// Nor after this.
+    /// The latest time to send it.
     until: Instant,
-    /// Is it for a worker, which may be behind?
+    /// Whether it is for a worker, which may be behind.
     costs_credit: bool,
     bytes: Vec<u8>,
 }
 
 impl Waiting {
-    /// What it takes here.
+    /// Returns its size in the queue.
     fn size(&self) -> usize {
         self.bytes.len() + FRAME_COSTS_BYTES
     }
 }
 
-/// The end of a lane that frames are put in at.
+/// The sending end of a lane's queue.
 pub(crate) struct LaneSender {
     lane: Lane,
     queue: Sender<Waiting>,
     queued_bytes: Arc<AtomicUsize>,
-    /// Is there a connection? Without one, what is sent is lost at once rather than later.
+    /// Whether the lane is connected. If not, frames are dropped at once.
     is_up: Arc<AtomicBool>,
-    /// What both ends can do, while there is one.
+    /// The capabilities that both ends share, while connected.
     capabilities: Arc<AtomicU64>,
 }
 
 impl LaneSender {
-    /// What both ends of the connection can do.
+    /// Returns the capabilities that both ends share.
     pub(super) fn capabilities(&self) -> Capabilities {
         Capabilities(self.capabilities.load(Ordering::Relaxed))
     }
 
-    /// Puts a frame in, to be sent after a while; says whether there was room. Where there is no connection it is lost
+    /// Queues a frame to be sent after `delay`, and returns whether there was room. Without a connection it is dropped
     /// at once.
     pub(super) fn send(&self, frame: &PeerFrame, bytes: Vec<u8>, delay: Duration) -> bool {
         let len = bytes.len() + FRAME_COSTS_BYTES;
         if !self.is_up.load(Ordering::Relaxed) {
             return true;
         }
-        // Whoever is not heard is taken for gone.
+        // Gossip is exempt from the byte limit: a silent node is considered down.
         let is_gossip = matches!(frame, PeerFrame::Gossip(_));
         if !is_gossip && self.queued_bytes.load(Ordering::Relaxed) + len > QUEUE_BYTES {
             return false;
@@ -114,7 +112,7 @@ impl LaneSender {
         self.queued_bytes.fetch_add(len, Ordering::Relaxed);
         let due = Instant::now() + delay;
         let (costs_credit, asked_for) = match frame {
-            // Who has asked waits a little longer than he says, for the way there and back.
+            // The caller waits a little longer than its stated timeout, to allow for the round trip.
             PeerFrame::Core(message) => (true, message.timeout_ms().map(|ms| (ms / 4).max(2 * TICK_MS))),
             _ => (false, None),
         };
@@ -126,13 +124,13 @@ impl LaneSender {
         is_in
     }
 
-    /// How many bytes wait, with what each frame costs beside its own.
+    /// Returns the queued bytes, including per-frame overhead.
     pub(super) fn queued_bytes(&self) -> usize {
         self.queued_bytes.load(Ordering::Relaxed)
     }
 }
 
-/// The end of a lane that they are taken out at.
+/// The receiving end of a lane's queue.
 pub(crate) struct LaneQueue {
     pub(crate) lane: Lane,
     queue: Receiver<Waiting>,
@@ -157,7 +155,8 @@ pub(crate) fn lane(lane: Lane) -> (LaneSender, LaneQueue) {
 }
 
 impl LaneQueue {
-    /// There is a connection now to a node that can do this, or none any more. What waited for one is out of date.
+    /// Marks the lane as connected to a node with these capabilities, or as down. Drops the queued frames, which are
+    /// stale.
     pub(crate) fn set_up(&mut self, other: Option<Capabilities>) {
         let capabilities = other.map_or(Capabilities::default(), |other| Capabilities::OURS.common(other));
         self.capabilities.store(capabilities.0, Ordering::Relaxed);
@@ -167,13 +166,12 @@ impl LaneQueue {
         self.is_up.store(other.is_some(), Ordering::Relaxed);
     }
 
-    /// Does nobody put anything in any more?
+    /// Returns whether the sending end was dropped.
     pub(crate) fn is_closed(&self) -> bool {
         self.queue.is_closed()
     }
 
-    /// Writes what is put in, as much at once as there is and the other end has room for, until nobody puts anything in
-    /// any more, or the other end is gone.
+    /// Writes queued frames in batches, as far as credit allows, until the queue or the connection closes.
     pub(crate) async fn pump(
         &mut self,
         mut stream: impl AsyncRead + AsyncWrite + Unpin,
@@ -199,7 +197,7 @@ impl LaneQueue {
         beats.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             tokio::select! {
-                // Only then is it known whether the other end is silent.
+                // Read first: only then is it known whether the peer is silent.
                 biased;
                 read = stream.read(&mut word) => match read? {
                     0 => return Err(std::io::ErrorKind::ConnectionReset.into()),
@@ -228,7 +226,7 @@ impl LaneQueue {
                 self.queued_bytes.fetch_sub(frame.size(), Ordering::Relaxed);
                 let now = Instant::now();
                 if frame.due > now {
-                    // A fault that somebody has asked for. The connection stands meanwhile.
+                    // An injected delay. Heartbeats keep the connection alive meanwhile.
                     loop {
                         stream.write_all(&std::mem::take(&mut out)).await?;
                         stream.flush().await?;
@@ -259,7 +257,7 @@ impl LaneQueue {
     }
 }
 
-/// Frames taken out of the queue that the other end has no room for yet, and those that need none.
+/// Dequeued frames: those that wait for credit, and those that need none.
 #[derive(Default)]
 struct Waitings {
     for_workers: VecDeque<Waiting>,
@@ -273,7 +271,7 @@ impl Waitings {
         }
     }
 
-    /// The next that may be sent, or has waited too long; in the order in which they came, as far as there is room.
+    /// Returns the next frame that may be sent or has timed out, in arrival order as far as credit allows.
     fn next(&mut self, under_way: &UnderWay) -> Option<Waiting> {
         let may_go = |frame: &&Waiting| under_way.has_room(frame.bytes.len()) || frame.until < Instant::now();
         let for_worker = self.for_workers.front().filter(may_go).map(|frame| frame.due);

@@ -1,7 +1,8 @@
-//! The order of a connection's frames, which their sums are mixed with: one that was recorded and is sent again, one
-//! that was left out, and one of another connection have a wrong sum, and end the connection.
+//! Frame numbering. Each checksum is mixed with the frame's position, so a replayed frame, a gap, or a frame of another
+//! connection fails its checksum and closes the connection.
 //!
-//! Who can read a connection and write into it can make frames of his own all the same: only certificates keep him out.
+//! This is not authentication: an attacker who can read and write the connection can still forge frames. Only TLS
+//! prevents that.
 
 use std::time::Instant;
 
@@ -9,41 +10,41 @@ use replica::Capabilities;
 
 use crate::peer::transit::Transit;
 
-/// Where a connection stands; the end that writes and the one that reads count alike.
+/// The position in a connection. Writer and reader count alike.
 #[derive(Debug)]
 pub(crate) struct Sequence {
-    /// Of this connection only, chosen by the end that listens; nothing if the other end does not number frames.
+    /// A per-connection value chosen by the accepting end; `None` if the peer does not number frames.
     salt: Option<u64>,
     next: u64,
     is_watched: bool,
-    /// How long frames are on their way, if they say when they were sent.
+    /// Measures transit times, if frames carry their send time.
     transit: Option<Transit>,
 }
 
 impl Sequence {
-    /// Of a connection to a node that can do this.
+    /// Creates the sequence of a connection to a node with these capabilities.
     pub(crate) fn new(salt: u64, theirs: Capabilities) -> Self {
         let salt = theirs.has(Capabilities::NUMBERED_FRAMES).then_some(salt);
         let transit = theirs.has(Capabilities::TIMED).then(|| Transit::new(Instant::now()));
         Self { salt, next: 0, is_watched: theirs.has(Capabilities::WATCHED), transit }
     }
 
-    /// Of a greeting, which comes before all that.
+    /// Creates the sequence for the handshake, which is not numbered.
     pub(super) fn of_greeting() -> Self {
         Self::new(0, Capabilities::default())
     }
 
-    /// Do both ends say that they are there, and have the heads of frames sums of their own?
+    /// Returns whether both ends send heartbeats and frame headers have their own checksums.
     pub(crate) fn is_watched(&self) -> bool {
         self.is_watched
     }
 
-    /// How long frames are on their way, if they say when they were sent.
+    /// Returns the transit timer, if frames carry their send time.
     pub(crate) fn transit(&mut self) -> Option<&mut Transit> {
         self.transit.as_mut()
     }
 
-    /// What the sum of the next frame is mixed with.
+    /// Returns the value to mix into the next frame's checksum.
     pub(super) fn next(&mut self) -> u32 {
         let Some(salt) = self.salt else { return 0 };
         let place = u128::from(self.next) << 64 | u128::from(salt);

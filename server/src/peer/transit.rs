@@ -1,35 +1,35 @@
-//! How long frames were on their way, by two clocks that nobody has set by each other.
+//! Measures how long frames are delayed, without synchronized clocks.
 //!
-//! Both ends count milliseconds from the beginning of the connection, and each frame says when it was sent. The difference
-//! of the two counts is the same for all frames, but for how long each was on its way: what is above the least one of the
-//! last seconds was held up, by the network or because this process stood still. (Where a whole machine stands still its
-//! clock does so too, and that does not show.)
+//! Both ends count milliseconds from the start of the connection, and each frame carries its send time. The difference
+//! between the two counts is constant except for the transit time. Any excess over the minimum of the last seconds is a
+//! delay, caused by the network or by a stall of this process. (A stall of the whole machine stops its clock too, and
+//! does not show.)
 
 use std::time::{Duration, Instant};
 
 use replica::{LAST_WORDS_MS, SILENCE_MS};
 
-/// The least difference is that of this time or twice as much. What is late for longer is what comes as always: a slow
-/// network, or a sender whose clock stood still.
+/// The minimum is taken over one to two such windows. A delay that lasts longer becomes the baseline: a slow network,
+/// or a sender whose clock stopped.
 const WINDOW: Duration = Duration::from_secs(3);
 
-/// What has become of a frame on its way.
+/// The delay of a frame in transit.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct HeldUp {
-    /// For so long it was held up.
+    /// The length of the delay.
     pub(crate) time: Duration,
-    /// May whoever has sent it have given this node up meanwhile, and have said so to his client?
+    /// Whether the sender may have given up on this node meanwhile, and told its client so.
     pub(crate) is_given_up: bool,
 }
 
-/// What the end that reads knows of its connection.
+/// The reading end's timing state.
 #[derive(Debug)]
 pub(crate) struct Transit {
     began: Instant,
     window_began: Instant,
     /// In the window before this one, and in this one.
     least_ms: [Option<i32>; 2],
-    /// How long the last frame was held up, and the longest of those that were together with it.
+    /// The delay of the last frame, and the longest among the frames delayed with it.
     held_up_ms: u64,
     longest_ms: u64,
 }
@@ -39,15 +39,15 @@ impl Transit {
         Self { began, window_began: began, least_ms: [None; 2], held_up_ms: 0, longest_ms: 0 }
     }
 
-    /// When something is sent or read at `now`, in milliseconds since the connection began; after 49 days from 0 again.
+    /// Returns the milliseconds since the connection began. Wraps after 49 days.
     pub(super) fn count_ms(&self, now: Instant) -> u32 {
         now.duration_since(self.began).as_millis() as u32
     }
 
-    /// A frame was read that was sent then.
+    /// Records a frame that was sent at `sent_ms`.
     pub(super) fn note(&mut self, now: Instant, sent_ms: u32) {
         if now.duration_since(self.window_began) >= WINDOW {
-            // However long ago: what came before a silence is what it is known by.
+            // Keep the last window however old it is: it is the baseline that reveals a stall.
             (self.window_began, self.least_ms) = (now, [self.least_ms[1], None]);
         }
         let difference_ms = self.count_ms(now).wrapping_sub(sent_ms) as i32;
@@ -57,7 +57,7 @@ impl Transit {
         self.longest_ms = if self.held_up_ms < LAST_WORDS_MS { 0 } else { self.longest_ms.max(self.held_up_ms) };
     }
 
-    /// What has become of the last frame.
+    /// Returns the delay of the last frame.
     pub(crate) fn held_up(&self) -> HeldUp {
         HeldUp { time: Duration::from_millis(self.held_up_ms), is_given_up: self.longest_ms >= SILENCE_MS }
     }

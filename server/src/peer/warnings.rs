@@ -9,12 +9,12 @@ use tokio::time::Instant;
 
 use crate::peer::{Peers, SAY_AGAIN_TIME, SILENT_TIME, VANISHED_TIME};
 
-/// What was said in the log of late, and is not said again for a while.
+/// Recently logged warnings, which are not repeated for a while.
 #[derive(Debug, Default)]
 pub(crate) struct Complaints(Mutex<HashMap<String, Instant>>);
 
 impl Complaints {
-    /// So many are said in that time, and no more: strangers choose what is complained of.
+    /// The maximum number of distinct warnings per period, because non-members control their text.
     const MOST: usize = 256;
 
     pub(crate) fn is_news(&self, what: &str) -> bool {
@@ -29,21 +29,20 @@ impl Complaints {
 }
 
 impl Peers {
-    /// What a worker keeps for owners that do not answer, and what it kept before.
+    /// Records a worker's stand-in usage, and warns if it refused writes.
     pub(crate) fn note_standing(&self, before_bytes: u64, now: HintStats) {
         self.counters.stands_in(before_bytes, now.bytes);
         self.counters.refused_to_stand_in(now.refused);
-        let what = "this node keeps as much as it may for owners that do not answer (stand-in-bytes), and takes no more: \
-                    what is written for them meanwhile has fewer copies until they are back";
+        let what = "this node has reached stand-in-bytes and refuses further writes for unreachable owners: \
+                    those writes have fewer copies until the owners return";
         if now.refused > 0 && self.complaints.is_news(what) {
             tracing::warn!("{what}");
         }
     }
 
-    /// A connection of a member, or of a node that is none, has ended by itself. What was sent that cannot be is counted,
-    /// and so is silence.
+    /// Logs the unexpected end of a connection. Counts invalid data, silence and refusals.
     pub(crate) fn note_end(&self, what: &str, member: Option<&str>, why: &std::io::Error) {
-        let name = member.unwrap_or("a node that is no member");
+        let name = member.unwrap_or("a node that is not a member");
         let why = match why.kind() {
             ErrorKind::InvalidData => {
                 self.counters.broken();
@@ -51,9 +50,9 @@ impl Peers {
             }
             ErrorKind::TimedOut => {
                 self.counters.silent();
-                // The system gives one up earlier on which nothing is acknowledged.
+                // The kernel gives up sooner on a connection whose data is not acknowledged.
                 let silent = if why.raw_os_error().is_some() { VANISHED_TIME } else { SILENT_TIME };
-                format!("nothing has come on it for {} s", silent.as_secs())
+                format!("nothing was received for {} s", silent.as_secs())
             }
             ErrorKind::PermissionDenied => {
                 self.counters.refused();
@@ -62,7 +61,7 @@ impl Peers {
             _ => return tracing::debug!("the {what} {name} ended: {why}"),
         };
         let said = format!("the {what} {name} ended: {why}");
-        // Strangers choose their ids and what they send: by those they could fill the log.
+        // Non-members choose their ids and their data, so keying by those would let them flood the log.
         let is_news = match member {
             Some(_) => self.complaints.is_news(&said),
             None => self.complaints_of_strangers.is_news(name),
@@ -72,34 +71,32 @@ impl Peers {
         }
     }
 
-    /// Somebody says that a node which answers has been replaced.
+    /// Warns that a peer claims that a reachable node was replaced.
     pub(crate) fn note_usurper(&self, by: &str, replaced: &str) {
         self.counters.claimed();
         if self.complaints_of_strangers.is_news(&format!("the place of {replaced}")) {
-            tracing::warn!(
-                "{by} says that another node has taken the place of {replaced}, which answers: not believed"
-            );
+            tracing::warn!("ignoring the claim by {by} that {replaced} was replaced: that node is still reachable");
         }
     }
 
-    /// A member speaks of a run that nobody has come to.
+    /// Warns that a member sent events of an unknown incarnation.
     pub(crate) fn note_disbelief(&self, member: &str) {
         self.counters.claimed();
         let said = format!(
-            "{member} speaks of events of a run that no member has told of, and that is dated many hours ahead: a clock is wrong, or that is not true; nothing of it was taken"
+            "ignoring events from {member}: no member has announced their incarnation, which is dated many hours ahead; a clock is wrong, or the events are false"
         );
         if self.complaints.is_news(&said) {
             tracing::warn!("{said}");
         }
     }
 
-    /// A member writes under dates so far ahead of this machine's clock.
+    /// Warns that a member's timestamps are this far ahead of the local clock.
     pub(crate) fn note_clock(&self, member: &str, ahead_ms: u64) {
-        // Each worker finds it out by itself.
+        // Each worker detects this separately.
         if self.complaints.is_news(&format!("the clock of {member}")) {
             self.counters.is_ahead();
             tracing::warn!(
-                "{member} dates what it writes {} s after this machine's clock: one of the two clocks is wrong; until that time has come, it wins over what others write beside it",
+                "the timestamps of {member} are {} s ahead of this machine's clock: one of the two clocks is wrong; until then, its writes win over concurrent ones",
                 ahead_ms / 1_000
             );
         }

@@ -1,4 +1,4 @@
-//! How far into a command the scanner has come, and the lines it reads there.
+//! The scanner's position in a command, and line parsing at that position.
 //!
 //! The invariant: [`Cursor::seen`] only grows within a command, and a search
 //! for the end of a line begins there, so that a line is searched once however
@@ -6,7 +6,7 @@
 
 use super::{ProtocolError, parse_integer};
 
-/// A place in a command, between two of its parts.
+/// A position in a command, between two of its parts.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Cursor {
     /// Where the current line or argument begins.
@@ -15,7 +15,7 @@ pub(super) struct Cursor {
     searched: usize,
 }
 
-/// What can be wrong with a line that announces a number.
+/// The errors for an invalid count or length line.
 pub(super) struct LineErrors {
     too_big: ProtocolError,
     invalid: ProtocolError,
@@ -41,7 +41,7 @@ impl Cursor {
         self.offset + self.searched
     }
 
-    /// Goes on behind a part that ends at `offset`.
+    /// Advances past a part that ends at `offset`.
     pub(super) fn skip_to(&mut self, offset: usize) {
         self.offset = offset;
         self.searched = 0;
@@ -89,8 +89,8 @@ impl Cursor {
         }
     }
 
-    /// How many bytes stand before the first `end` in the line, once there is
-    /// one. More than `limit` are too many, whether or not the line is complete.
+    /// Returns the index of the first `end` in the line, once there is one. An index above `limit` is an error, whether
+    /// or not the line is complete.
     fn find(
         &mut self,
         end: u8,
@@ -110,8 +110,8 @@ impl Cursor {
 
 /// The number in a whole line of one or two digits, and the line's length.
 ///
-/// Nearly every line is one of these, and reading them in one glance takes a
-/// third off a small command. The general way reads them to the same end.
+/// Nearly every line has this form, and this fast path saves a third of a small command's parsing time. The general
+/// path gives the same result.
 fn short_number(line: &[u8]) -> Option<(i64, usize)> {
     let digit = |byte: &u8| i64::from(byte - b'0');
     match line {

@@ -1,4 +1,4 @@
-//! Doubles as Redis writes them.
+//! Formats doubles as Redis does.
 //!
 //! The invariant: the text reads back as the same double, and no shorter run
 //! of digits does. The layout is that of Redis from 7.2 on (`d2string`):

@@ -1,4 +1,4 @@
-//! Replies to bytes.
+//! Encodes replies as bytes.
 //!
 //! The one place that knows what both protocols look like; the golden bytes of
 //! each shape are in the tests below.
@@ -7,10 +7,10 @@ use super::{DoubleText, IntegerText, Protocol, Reply};
 
 const CRLF: &[u8] = b"\r\n";
 
-/// Which kind of text a verbatim string is, with the colon that ends it.
+/// The format prefix of a verbatim string.
 const PLAIN_TEXT: &[u8] = b"txt:";
 
-/// Writes replies of one protocol behind what is in `out` already.
+/// Appends replies to `out` in one protocol version.
 pub(super) struct Encoder<'o> {
     pub(super) protocol: Protocol,
     pub(super) out: &'o mut Vec<u8>,

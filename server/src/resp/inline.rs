@@ -1,4 +1,4 @@
-//! Words of an inline command: what a person types into a raw connection.
+//! Splits an inline command, as typed into a raw connection, into words.
 //!
 //! The rules are Redis' (`sdssplitargs`). Words end at white space; a double
 //! quote keeps white space and knows the escapes `\n \r \t \b \a \xHH`, where
@@ -24,8 +24,7 @@ pub(super) fn split_line(line: &[u8], out: &mut Vec<u8>, words: &mut Vec<Range<u
     Ok(())
 }
 
-/// What C's `isspace` says, which counts one byte more than
-/// [`u8::is_ascii_whitespace`].
+/// Matches C's `isspace`, which accepts one byte more than [`u8::is_ascii_whitespace`].
 fn is_space(byte: u8) -> bool {
     matches!(byte, b' ' | b'\t'..=b'\r')
 }

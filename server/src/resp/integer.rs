@@ -1,4 +1,4 @@
-//! Integers as Redis reads and writes them.
+//! Parses and formats integers as Redis does.
 //!
 //! The invariant: [`parse_integer`] accepts a text exactly if [`IntegerText`]
 //! writes that same text for the value. One number has one spelling, as with
@@ -59,7 +59,7 @@ impl IntegerText {
         text
     }
 
-    /// Writes a number of things, which unlike a value is never negative.
+    /// Formats a count, which is never negative.
     pub(super) fn count(count: usize) -> Self {
         Self::unsigned(count as u64)
     }

@@ -1,4 +1,4 @@
-//! How much one request may ask for, before and after authentication.
+//! Size limits of a request, before and after authentication.
 //!
 //! The invariant: a limit is compared with what a request announces, before
 //! any memory is spent on it.
@@ -11,7 +11,7 @@ const UNAUTHENTICATED_ARGUMENTS: i64 = 10;
 /// Bytes a peer may send in one argument before it has authenticated.
 const UNAUTHENTICATED_BULK_BYTES: i64 = 16 * 1024;
 
-/// The most that one request may hold.
+/// The size limits of one request.
 ///
 /// ```
 /// use server::resp::Limits;
@@ -28,7 +28,7 @@ pub struct Limits {
     pub arguments: usize,
     /// Bytes of one argument: what Redis calls `proto-max-bulk-len`.
     pub bulk_bytes: usize,
-    /// The greatest command, all its arguments together.
+    /// Bytes of a whole command.
     pub request_bytes: usize,
 }
 
@@ -44,13 +44,12 @@ impl Default for Limits {
     }
 }
 
-/// Whether a peer has shown who it is, where that is asked for.
+/// The authentication state of a connection.
 ///
 /// A server without a password treats every peer as authenticated.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Access {
-    /// Has yet to send `AUTH`: ten arguments of 16 KiB are enough for that,
-    /// and a stranger gets no more of our memory.
+    /// Has not sent `AUTH` yet, and is limited to ten arguments of 16 KiB, which is enough for that.
     Unauthenticated,
     /// Bound by [`Limits`] alone.
     #[default]

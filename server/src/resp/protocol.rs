@@ -1,6 +1,6 @@
 //! The two versions of the protocol that a connection can speak.
 
-/// Which version of the protocol a connection's replies are written in.
+/// The protocol version of a connection's replies.
 ///
 /// A connection starts in RESP2 and changes with `HELLO`.
 ///
@@ -21,7 +21,7 @@ pub enum Protocol {
 }
 
 impl Protocol {
-    /// The protocol that `HELLO` asks for by number, if we speak it.
+    /// Returns the protocol for a `HELLO` version number, if it is supported.
     pub fn from_version(version: i64) -> Option<Self> {
         match version {
             2 => Some(Self::Resp2),

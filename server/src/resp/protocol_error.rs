@@ -1,4 +1,4 @@
-//! Why a connection's bytes cannot be read any further.
+//! Protocol errors, after which a connection cannot be parsed any further.
 //!
 //! The texts are Redis' own, to the letter: clients and their test suites
 //! compare them.
@@ -6,10 +6,9 @@
 use std::error::Error;
 use std::fmt;
 
-/// A request that is not one.
+/// A malformed request.
 ///
-/// Where the next request would begin is unknown from here on, so the
-/// connection is answered with this and closed.
+/// The start of the next request is unknown, so the server replies with this error and closes the connection.
 ///
 /// ```
 /// use server::resp::ProtocolError;
@@ -19,18 +18,17 @@ use std::fmt;
 /// ```
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ProtocolError {
-    /// The count after `*` is no canonical integer, or above the limit.
+    /// The count after `*` is not a canonical integer, or is above the limit.
     InvalidMultibulkLength,
-    /// The length after `$` is no canonical integer, is negative, is above the
-    /// limit, or does not lead to the end of the argument.
+    /// The length after `$` is not a canonical integer, is negative, is above the limit, or does not match the
+    /// argument.
     InvalidBulkLength,
-    /// Something else stands where an argument should begin.
+    /// An argument does not start with `$`.
     ExpectedBulk {
-        /// The byte in the place of the `$`.
+        /// The byte found instead.
         got: u8,
     },
-    /// An inline command opens a quote and does not close it, or goes on
-    /// without a space behind the closing one.
+    /// An inline command has an unclosed quote, or no space after a closing quote.
     UnbalancedQuotes,
     /// An inline command is longer than the limit.
     TooBigInline,
@@ -38,7 +36,7 @@ pub enum ProtocolError {
     TooBigMultibulkCount,
     /// A line that announces a length is longer than the limit.
     TooBigBulkCount,
-    /// All arguments together are more than a command may have.
+    /// The whole command is larger than the limit.
     TooBigRequest,
     /// A peer announced too many arguments before it authenticated.
     UnauthenticatedMultibulkLength,

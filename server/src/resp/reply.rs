@@ -1,8 +1,7 @@
-//! What a command answers, in the words of the protocol.
+//! The reply of a command, as a RESP value.
 //!
-//! The invariant: a reply says what it is once, and both protocols can say it.
-//! RESP2 has fewer kinds, so there a reply falls back to the kind that Redis
-//! uses in its place:
+//! A reply is built once and can be encoded in either protocol. RESP2 has fewer types, so a reply falls back to the
+//! type that Redis uses there:
 //!
 //! | reply | RESP3 | RESP2 |
 //! |---|---|---|
@@ -22,7 +21,7 @@ use serde::{Deserialize, Serialize};
 use super::encoder::Encoder;
 use super::{Protocol, ProtocolError};
 
-/// An answer to a command, or a message that nobody asked for.
+/// A reply to a command, or a push message.
 ///
 /// ```
 /// use server::resp::{Protocol, Reply};
@@ -34,7 +33,7 @@ use super::{Protocol, ProtocolError};
 /// ```
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum Reply {
-    /// A status: a short text of ours without CR and LF.
+    /// A status: a short text without CR or LF.
     Simple(Cow<'static, str>),
     /// An error: its code, a space, and a sentence. A CR or LF in it is
     /// written as a space, because the text may quote a client.
@@ -46,29 +45,29 @@ pub enum Reply {
     /// A boolean, for the few answers that are one in RESP3. Most commands
     /// answer yes and no with the integers 1 and 0 in both protocols.
     Boolean(bool),
-    /// A string of any bytes.
+    /// A binary-safe string.
     Bulk(Bytes),
     /// No value where a string or a number would be.
     Null,
     /// No value where an array would be.
     NullArray,
-    /// Replies in an order.
+    /// An ordered list of replies.
     Array(Vec<Reply>),
     /// Pairs of a key and a value, in the order given.
     Map(Vec<(Reply, Reply)>),
-    /// Pairs in an order: an array of arrays of two in RESP3, one flat array in RESP2.
+    /// Ordered pairs: an array of two-element arrays in RESP3, one flat array in RESP2.
     Pairs(Vec<(Reply, Reply)>),
-    /// Pairs in an order: a map in RESP3, an array of arrays of two in RESP2.
+    /// Ordered pairs: a map in RESP3, an array of two-element arrays in RESP2.
     Keyed(Vec<(Reply, Reply)>),
-    /// Replies without an order; that they differ is up to the command.
+    /// An unordered set of replies. The command must make them distinct.
     Set(Vec<Reply>),
-    /// A message outside of the order of replies.
+    /// An out-of-band message.
     Push(Vec<Reply>),
-    /// What is said beside the reply that follows; nothing in RESP2.
+    /// Attributes of the reply that follows. Omitted in RESP2.
     Attribute(Vec<(Reply, Reply)>),
-    /// A text for people to read, lines and all.
+    /// Human-readable text, which may have several lines.
     Verbatim(String),
-    /// A double in a text of its own, with more digits than it needs.
+    /// A double that is already formatted, possibly with extra digits.
     Decimal(String),
 }
 
@@ -78,7 +77,7 @@ impl Reply {
         Self::status("OK")
     }
 
-    /// How long its strings are, together. O(its parts).
+    /// Returns the total length of its bulk strings. O(its parts).
     #[must_use]
     pub fn strings_bytes(&self) -> usize {
         match self {
@@ -91,7 +90,7 @@ impl Reply {
         }
     }
 
-    /// About how many bytes it has on the wire: its strings, and 16 for each element. O(its parts).
+    /// Estimates its size on the wire: its strings, plus 16 bytes per element. O(its parts).
     #[must_use]
     pub fn size_bytes(&self) -> usize {
         16 + match self {
@@ -124,7 +123,7 @@ impl Reply {
     /// The error for keys that are in different slots where one command needs them together.
     pub fn cross_slot() -> Self {
         Self::error(
-            "CROSSSLOT Keys in request don't hash to the same slot: give them a common {tag}, or begin the cluster with --one-slot",
+            "CROSSSLOT Keys in request don't hash to the same slot: give them a common {tag}, or create the cluster with --one-slot",
         )
     }
 
@@ -155,27 +154,27 @@ impl Reply {
         Self::Bulk(bytes.into())
     }
 
-    /// A string, copied from bytes that belong to someone else.
+    /// A string, copied from borrowed bytes.
     pub fn copied(bytes: &[u8]) -> Self {
         Self::Bulk(Bytes::copy_from_slice(bytes))
     }
 
-    /// A number of things.
+    /// A count.
     pub fn count(count: usize) -> Self {
         Self::Integer(i64::try_from(count).unwrap_or(i64::MAX))
     }
 
-    /// Replies in an order.
+    /// An array of replies.
     pub fn array<T: Into<Self>>(items: impl IntoIterator<Item = T>) -> Self {
         Self::Array(items.into_iter().map(Into::into).collect())
     }
 
-    /// Replies without an order.
+    /// A set of replies.
     pub fn set<T: Into<Self>>(items: impl IntoIterator<Item = T>) -> Self {
         Self::Set(items.into_iter().map(Into::into).collect())
     }
 
-    /// A message outside of the order of replies.
+    /// An out-of-band message.
     pub fn push<T: Into<Self>>(items: impl IntoIterator<Item = T>) -> Self {
         Self::Push(items.into_iter().map(Into::into).collect())
     }
@@ -238,7 +237,7 @@ impl<T: Into<Reply>> From<Option<T>> for Reply {
     }
 }
 
-/// What Redis says before it closes a connection it cannot read.
+/// The error that Redis sends before it closes a connection that it cannot parse.
 impl From<ProtocolError> for Reply {
     fn from(error: ProtocolError) -> Self {
         Self::Error(format!("ERR {error}"))

@@ -1,6 +1,6 @@
-//! Finds requests in the bytes of a connection, however they are cut.
+//! An incremental parser that finds requests in a connection's bytes, however they are split into reads.
 //!
-//! A request is an array of bulk strings, or a line of words for people:
+//! A request is an array of bulk strings, or an inline line of words:
 //!
 //! ```text
 //! *2\r\n $3\r\nGET\r\n $3\r\nkey\r\n        multibulk
@@ -14,10 +14,8 @@
 //! - what comes out does not depend on how the bytes were cut;
 //! - an error is final.
 //!
-//! Stricter than Redis in one place: Redis skips two bytes behind an argument
-//! and one behind a length without looking at them. Here they must be the
-//! CR LF they stand for, because a client that miscounts would otherwise have
-//! its data read as commands.
+//! It is stricter than Redis in one respect. Redis skips two bytes after an argument, and one after a length,
+//! unchecked. Here they must be CR LF, because a client that miscounts would otherwise have its data read as commands.
 
 use std::ops::Range;
 
@@ -32,7 +30,7 @@ const KEPT_ROOM: usize = 1024;
 
 const CRLF: &[u8] = b"\r\n";
 
-/// What [`Scanner::scan`] found.
+/// The result of [`Scanner::scan`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Scan {
     /// The command has not arrived in full.
@@ -50,7 +48,7 @@ pub enum Scan {
     },
 }
 
-/// Reads one request after the other out of a growing buffer.
+/// Reads successive requests from a growing buffer.
 ///
 /// The caller owns the buffer. It appends what it reads, and passes the whole
 /// of it, from the first byte of the current command on, to [`Scanner::scan`].
@@ -89,7 +87,7 @@ pub struct Scanner {
     words: Vec<u8>,
 }
 
-/// What the scanner reads next.
+/// The part that the scanner reads next.
 #[derive(Clone, Copy, Debug, Default)]
 enum State {
     /// The first byte, which tells the form.
@@ -123,24 +121,23 @@ enum Step {
 }
 
 impl Scanner {
-    /// What it holds beside the buffer it looks at.
+    /// Returns the bytes that it holds besides the caller's buffer.
     #[must_use]
     pub fn held_bytes(&self) -> usize {
         self.args.capacity() * size_of::<Range<usize>>() + self.words.capacity()
     }
 
-    /// A scanner at the beginning of a connection.
+    /// Creates a scanner for a new connection.
     pub fn new(limits: Limits, access: Access) -> Self {
         Self { limits, access, ..Self::default() }
     }
 
-    /// Changes what the peer may send from the next announcement on, when it
-    /// has authenticated, or has been reset.
+    /// Sets the authentication state, after `AUTH` or `RESET`. It applies from the next count or length.
     pub fn set_access(&mut self, access: Access) {
         self.access = access;
     }
 
-    /// Reads on, in the same command until it is complete, then in the next.
+    /// Continues scanning the current command, or starts the next if that one was complete.
     ///
     /// `bytes` begins with the current command and holds at least what it held
     /// at the call before. An empty line and a count of zero or less are

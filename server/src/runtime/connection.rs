@@ -1,7 +1,7 @@
-//! One client's connection: bytes in, commands to the worker, replies out in the order of the commands.
+//! One client connection: reads and parses commands, executes them on its worker, and writes the replies.
 //!
-//! A pipelined command never waits for the one before it: each has a slot in the outbox, and the filled slots at
-//! its head leave together.
+//! Pipelined commands do not wait for each other. Each has a slot in the [`Outbox`], and the filled slots at its head
+//! are written together.
 
 use std::future::poll_fn;
 use std::net::SocketAddr;
@@ -33,30 +33,27 @@ use crate::runtime::worker::WorkerRef;
 use crate::runtime::worker::gather::{Gather, InFlight};
 use crate::telemetry::latency::Family;
 
-/// How much is read of what follows a command that waits.
+/// The read-ahead limit while a command is blocked.
 const READ_AHEAD_BYTES: usize = 1024 * 1024;
-/// How much is read at once, at least and at most: thousands of clients that say little must not cost what a busy one
-/// does.
+/// The smallest and largest read size. It adapts, so that thousands of quiet clients use little memory.
 const LEAST_READ_BYTES: usize = 1024;
 const READ_BYTES: usize = 64 * 1024;
-/// What a client has in buffers counts for all from so much on, and again when it has changed by as much.
+/// A client's buffer size is reported each time it changes by this much.
 const COUNTED_BYTES: usize = 16 * 1024;
-/// How much of what a client follows is told at once; then it is heard again.
+/// The bytes of push messages written at once, before the connection reads again.
 const TOLD_BYTES: usize = 256 * 1024;
-/// Whoever has sent many commands at once lets others have their turn after so long: thousands of them would keep those
-/// waiting for seconds who send little.
+/// A long pipeline yields after this time. Otherwise it could delay other clients for seconds.
 const TURN_TIME: Duration = Duration::from_millis(1);
-/// What has waited for less has all of its time before it.
+/// A shorter wait is not deducted from a command's timeout.
 const NOTICED: Duration = Duration::from_millis(10);
-/// After how long a silence a client's system is asked whether it is there; as in Redis.
+/// The TCP keepalive time, as in Redis.
 const VANISHED_TIME: Duration = Duration::from_secs(300);
 
-/// Serves a new connection until it ends, by TLS if it came where that is spoken.
+/// Serves a new connection until it closes, over TLS if an acceptor is given.
 pub async fn accept(stream: TcpStream, tls: Option<TlsAcceptor>, worker: WorkerRef, node: Arc<Node>) {
     let name = |address: std::io::Result<SocketAddr>| address.map_or_else(|_| "?".to_owned(), |a| a.to_string());
     let (peer, local) = (name(stream.peer_addr()), name(stream.local_addr()));
-    // A connection whose packets wait for each other is slow, not wrong; and one whose client has vanished is noticed
-    // later, where the system does not look for it.
+    // These options are best effort: without them a connection is slower, or a dead client is noticed later.
     let _ = stream.set_nodelay(true);
     let keepalive = TcpKeepalive::new().with_time(VANISHED_TIME).with_interval(VANISHED_TIME / 3);
     let _ = SockRef::from(&stream).set_tcp_keepalive(&keepalive);
@@ -64,8 +61,8 @@ pub async fn accept(stream: TcpStream, tls: Option<TlsAcceptor>, worker: WorkerR
     let Some(tls) = tls else { return serve(stream, peer, local, worker, node).await };
     match timeout(HANDSHAKE_TIME, tls.accept(stream)).await {
         Ok(Ok(stream)) => serve(stream, peer, local, worker, node).await,
-        Ok(Err(why)) => tracing::info!("a client at {peer} does not come by TLS as it should: {why}"),
-        Err(_) => tracing::info!("a client at {peer} took too long for TLS"),
+        Ok(Err(why)) => tracing::info!("TLS handshake with a client at {peer} failed: {why}"),
+        Err(_) => tracing::info!("TLS handshake with a client at {peer} timed out"),
     }
 }
 
@@ -91,7 +88,7 @@ impl Drop for Connection {
         if let Some(task) = self.outbox.waiting.take() {
             task.abort();
         }
-        // Commands that are under way keep the outbox.
+        // Commands in flight keep the outbox alive.
         self.outbox.ready.take();
     }
 }
@@ -103,22 +100,22 @@ struct Connection {
     scanner: Scanner,
     outbox: Rc<Outbox>,
     input: Vec<u8>,
-    /// How much is read at once for now.
+    /// The current read size.
     read_bytes: usize,
-    /// How much of `input` has been carried out.
+    /// The number of bytes of `input` already executed.
     done: usize,
-    /// When the last of it came. Nothing if it has stood behind a command that waits: its time begins when that is over.
+    /// When the last input arrived. `None` if it queued behind a blocked command: its timeout starts when that ends.
     came_at: Option<Instant>,
-    /// When something came last, whatever that stood behind: what comes next came later.
+    /// When the last input arrived, in any case. A lower bound for the next.
     last_came_at: Instant,
-    /// What was last said of its buffers.
+    /// The buffer size last reported.
     counted_bytes: usize,
-    /// Something was carried out since the last turn was ended.
+    /// A command was executed since the last turn ended.
     has_worked: bool,
     closing: bool,
-    /// The client has said all it wants to.
+    /// The client has closed its side.
     has_ended: bool,
-    /// The node ends: what has come in is answered, and nothing more is read.
+    /// The node is shutting down: commands already received are answered, and nothing more is read.
     draining: bool,
 }
 
@@ -153,12 +150,12 @@ impl Connection {
         let mut drain = std::pin::pin!(self.node.drain.reached(Stage::Draining));
         loop {
             if std::mem::take(&mut self.has_worked) {
-                // Whoever else has sent something has its turn first: what all of them write goes to the disk in one
-                // piece, and their replies leave together.
+                // Let other connections run first, so that all their writes go to the disk in one piece and their
+                // replies leave together.
                 tokio::task::yield_now().await;
                 self.worker.end_turn();
             }
-            // Nothing is awaited between these looks and the taking: only what happens after that is news.
+            // Nothing is awaited between these checks and `take`, so only later events count as new.
             self.closing |= (self.draining || self.has_ended) && self.is_done();
             if self.outbox.is_waiting() {
                 self.came_at = None;
@@ -170,15 +167,15 @@ impl Connection {
                 self.write(&mut stream, &out).await?;
             }
             drop(out);
-            // What was answered while this was written is still to go.
+            // Replies that completed during the write are still to be sent.
             let is_all_told = self.outbox.ready_bytes() == 0;
             if self.closing && is_all_told && (self.outbox.under_way() == 0 || self.outbox.is_waiting()) {
                 return stream.shutdown().await;
             }
             let crowd = self.worker.crowd();
             let reads = !self.closing && self.outbox.has_room() && crowd.has_room(self.outbox.under_way());
-            // Who has had its share goes on when it is answered, and waits for nobody else: two of them would wake each
-            // other for ever.
+            // A connection at its own limit resumes on its own replies and does not wait for room: two such connections
+            // would wake each other forever.
             let is_crowded = !crowd.has_room(0);
             if reads && self.has_input() {
                 self.work();
@@ -191,12 +188,12 @@ impl Connection {
                 self.input = Vec::new();
             }
             self.input.reserve(self.read_bytes);
-            // What has been written is gone: who waits now may wait for long.
+            // Stop counting the written replies: the wait that follows may be long.
             self.count_buffers(0);
             let room = self.input.capacity() - self.input.len();
-            // Somebody who goes while a command waits must be noticed.
+            // Keep reading while a command is blocked, to notice a disconnect.
             let reads = reads || (!self.closing && self.outbox.is_waiting() && self.input.len() < READ_AHEAD_BYTES);
-            // Whichever is ready: a client that is told much is heard all the same.
+            // Not biased: a client that receives many messages must still be read.
             tokio::select! {
                 message = messages.recv() => match message {
                     Some(message) => self.tell(message, &mut messages),
@@ -219,7 +216,7 @@ impl Connection {
         }
     }
 
-    /// Writes replies. Those that come meanwhile count as they come: the client may never take these.
+    /// Writes replies. Those that complete meanwhile are counted at once, because the client may never read.
     async fn write(&mut self, stream: &mut impl Connected, out: &[u8]) -> std::io::Result<()> {
         let mut writing = pin!(async {
             stream.write_all(out).await?;
@@ -241,7 +238,7 @@ impl Connection {
         }
     }
 
-    /// Tells how much it has in buffers, with what is being written, if that has changed much.
+    /// Reports the buffer size, including the write in progress, if it has changed enough.
     fn count_buffers(&mut self, out_bytes: usize) {
         let replies = self.outbox.ready_bytes() + self.outbox.held_bytes.get() + out_bytes;
         let bytes = self.input.capacity() + self.scanner.held_bytes() + self.session.held_bytes() + replies;
@@ -254,7 +251,7 @@ impl Connection {
         }
     }
 
-    /// Tells the client what it follows: a message, and what waits behind it, as much as is written at once.
+    /// Moves a push message, and those queued behind it, to the outbox, up to `TOLD_BYTES`.
     fn tell(&mut self, first: Delivery, messages: &mut Messages) {
         let mut next = Some(first);
         while let Some(message) = next {
@@ -264,7 +261,7 @@ impl Connection {
         }
     }
 
-    /// Reads more at once where there is more, and less again where there is little.
+    /// Adapts the read size to the client's traffic.
     fn follow(&mut self, bytes: usize, room: usize) {
         if bytes == room {
             self.read_bytes = (self.read_bytes * 4).min(READ_BYTES);
@@ -274,14 +271,14 @@ impl Connection {
         }
     }
 
-    /// Is there a whole command left from an earlier read?
+    /// Returns whether a complete command is left from an earlier read.
     fn has_input(&mut self) -> bool {
         self.done < self.input.len()
             && !matches!(self.scanner.scan(&self.input[self.done..]), Ok(Scan::Incomplete { .. }))
     }
 
-    /// When the node ends, or the client has: has everything begun that has come in? What waits for something that may
-    /// never be ends here.
+    /// Returns whether all received commands have started, once the node or the client is closing. A command that could
+    /// block forever ends here.
     fn is_done(&mut self) -> bool {
         if self.outbox.is_waiting() {
             return dispatch::ends_with_client(self.session.client.command());
@@ -289,9 +286,9 @@ impl Connection {
         !self.has_input()
     }
 
-    /// Carries out commands that have come in: all, or those of a turn.
+    /// Executes received commands, until none is left or the turn is over.
     fn work(&mut self) {
-        // Woken by its own replies, it would be on again before the others have had their turn.
+        // If its own replies woke it, it would run again before the other connections.
         self.outbox.waker.take();
         let began = Instant::now();
         while self.session.now.saturating_duration_since(began) < TURN_TIME
@@ -309,10 +306,10 @@ impl Connection {
                         break;
                     }
                     let in_turn = dispatch::is_in_turn(&arguments);
-                    // Between nodes a long one could overtake others, or be overtaken.
+                    // Between nodes, a long command could overtake others or be overtaken.
                     let is_long = len + scripting::source_bytes(&arguments, &self.node) > IN_ORDER_BYTES;
-                    // What is void is told behind the reply it is about: nothing else is under way then.
-                    // What asks the owners first comes later than what is sent behind it.
+                    // With tracking, an invalidation must follow its reply, so nothing else may be in flight. A command
+                    // that first reads from the owners would be overtaken by later ones.
                     let asks_first = self.node.asks_first() || self.session.mode != Mode::Off;
                     self.outbox.in_turn.set(in_turn || is_long || asks_first || self.session.tracking.is_some());
                     if !self.outbox.has_room() {
@@ -332,7 +329,7 @@ impl Connection {
         self.has_worked = true;
     }
 
-    /// What has come in stays, and is looked at again then.
+    /// Waits for the pause to end. The input stays buffered and is scanned again then.
     fn wait_until_clients_go_on(&self) {
         let node = Arc::clone(&self.node);
         let over = async move {
@@ -379,7 +376,7 @@ impl Connection {
     }
 }
 
-/// Reads more, and says when it came.
+/// Reads more input, and returns its size and arrival time.
 async fn read(
     stream: &mut impl Connected,
     input: &mut Vec<u8>,
@@ -395,7 +392,7 @@ async fn read(
     .await
 }
 
-/// Name and first argument, cut to what the slow log shows without an allocation: with `..` behind, where there is more.
+/// Returns the name and first argument for the slow log, truncated with `..` to avoid an allocation.
 fn shown(arguments: &Arguments<'_>) -> SmallVec<[u8; 48]> {
     let (name, first) = (arguments.get(0), arguments.get(1));
     let mut shown = SmallVec::new();

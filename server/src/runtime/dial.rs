@@ -1,4 +1,4 @@
-//! Dialling: a node keeps a connection for each lane to every other node.
+//! Outgoing peer connections: a node keeps one per lane to every other node. Also finds the node given with `--join`.
 
 use std::io::ErrorKind;
 use std::net::SocketAddr;
@@ -24,11 +24,11 @@ use crate::peer::sequence::Sequence;
 use crate::peer::{HANDSHAKE_TIMEOUT, Link, REDIAL_TIME, REFUSED_TIME, SAY_AGAIN_TIME, tune};
 use crate::runtime::listen::cannot_reach;
 
-/// How the process ends when the others have said that it may not go on: EX_CONFIG of sysexits.h. A restart does not help.
+/// The exit code when peers refuse this node's membership: `EX_CONFIG` of sysexits.h. A restart does not help.
 const EXIT_REFUSED: i32 = 78;
-/// How often a node that has moved looks who is where it was.
+/// How often a node that has moved checks its old address.
 const LOOK_TIME: Duration = Duration::from_secs(1);
-/// When a node is dialled again that has closed its connection: what it has said last has been read by then.
+/// The delay before redialling a node that closed its connection. Its last frames have been read by then.
 const FIRST_REDIAL_TIME: Duration = Duration::from_millis(20);
 /// How long `--join` tries.
 const JOIN_TIME: Duration = Duration::from_secs(10);
@@ -38,7 +38,7 @@ pub(crate) async fn keep_links(mut wanted: UnboundedReceiver<(NodeId, SocketAddr
     while let Some((to, address)) = wanted.recv().await {
         node.peers.after_send.begin();
         let mut links = node.peers.links.write().unwrap_or_else(PoisonError::into_inner);
-        // An entry with this node's own address is of one that was here before it.
+        // An entry with this node's own address belongs to a node that had the address before.
         if to == node.id || address == own || links.get(&to).is_some_and(|link| link.address == address) {
             continue;
         }
@@ -55,7 +55,7 @@ pub(crate) async fn keep_links(mut wanted: UnboundedReceiver<(NodeId, SocketAddr
 async fn keep_lane(to: NodeId, address: SocketAddr, mut queue: LaneQueue, node: Arc<Node>, own: SocketAddr) {
     let (mut refused_since, mut said_at) = (None, None::<Instant>);
     let speaks_for_link = queue.lane == Lane::Requests;
-    // Since when the other end has closed the connection, unless something else was heard of it since.
+    // When the peer closed the connection, unless something else has happened since.
     let mut closed_at = None::<Instant>;
     loop {
         let dialled = dial(address, &node, own, queue.lane).await;
@@ -65,7 +65,7 @@ async fn keep_lane(to: NodeId, address: SocketAddr, mut queue: LaneQueue, node: 
                     node.tell_all(&Event::Ended(to));
                 }
             }
-            // A process that ends may still be listening.
+            // An exiting process may still be listening.
             Err(Error::Join(_, why)) if is_closed(why) => {}
             _ => closed_at = None,
         }
@@ -87,7 +87,7 @@ async fn keep_lane(to: NodeId, address: SocketAddr, mut queue: LaneQueue, node: 
                 let has_stood = linked_at.elapsed() > REDIAL_TIME;
                 closed_at = (speaks_for_link && has_stood && is_closed(&why)).then(Instant::now);
                 node.peers.note_end("connection to", Some(&node.view().name(to)), &why);
-                let said = format!("the link to {} at {address} is gone: {why}", node.view().name(to));
+                let said = format!("lost the link to {} at {address}: {why}", node.view().name(to));
                 if speaks_for_link && node.peers.complaints.is_news(&said) {
                     tracing::info!("{said}");
                 }
@@ -95,9 +95,9 @@ async fn keep_lane(to: NodeId, address: SocketAddr, mut queue: LaneQueue, node: 
             Ok((_, Met { node: other, is_member, .. })) => {
                 if speaks_for_link && said_at.is_none_or(|at| at.elapsed() > SAY_AGAIN_TIME) {
                     said_at = Some(Instant::now());
-                    tracing::warn!("node {other} answers at {address}, where {to} was");
+                    tracing::warn!("expected node {to} at {address}, but found {other}");
                 }
-                // Addresses may have been given out anew: it is met here, whatever the list says.
+                // Addresses may have been reassigned: link to the node found here, whatever the member list says.
                 if is_member {
                     node.peers.connect(other, address, node.now_ms());
                 }
@@ -110,12 +110,12 @@ async fn keep_lane(to: NodeId, address: SocketAddr, mut queue: LaneQueue, node: 
                     std::process::exit(EXIT_REFUSED);
                 }
             }
-            // Whoever is there now may be gone again, or be set right.
+            // The node at that address may go away, or be reconfigured.
             Err(Error::Refused(_, why))
                 if speaks_for_link && said_at.is_none_or(|at| at.elapsed() > SAY_AGAIN_TIME) =>
             {
                 said_at = Some(Instant::now());
-                tracing::error!("the node at {address} refuses to talk to this one, and is dialled on: {why}");
+                tracing::error!("the node at {address} refuses this node, which keeps retrying: {why}");
             }
             Err(why) => {
                 if speaks_for_link {
@@ -130,41 +130,41 @@ async fn keep_lane(to: NodeId, address: SocketAddr, mut queue: LaneQueue, node: 
         if queue.is_closed() {
             return;
         }
-        // Another one is at its address now, or it has been removed: nobody is dialled in vain for ever.
+        // Stop dialling a node that was replaced or removed.
         if has_gone(to, &node) {
             node.peers.links.write().unwrap_or_else(PoisonError::into_inner).remove(&to);
             return;
         }
-        // Writes may wait to hear whether it has ended.
+        // Writes may be waiting to learn whether the peer has exited.
         sleep(closed_at.map_or(REDIAL_TIME, |at| at.elapsed().clamp(FIRST_REDIAL_TIME, REDIAL_TIME))).await;
     }
 }
 
-/// Has the other end closed the connection?
+/// Returns whether the peer closed the connection.
 fn is_closed(why: &std::io::Error) -> bool {
     matches!(why.kind(), ErrorKind::ConnectionReset | ErrorKind::BrokenPipe | ErrorKind::UnexpectedEof)
 }
 
-/// Another node says whether this one may go on. What it said to clients meanwhile nobody else would know.
+/// Records a peer's objection to this node, and stops clients meanwhile: no other node would receive their writes.
 fn note_objection(node: &Node, by: NodeId, objects: bool) {
     node.peers.note_objection(by, objects);
     node.pause.stop(node.peers.is_objected_to());
 }
 
-/// Has the node been here, and does not count any more?
+/// Returns whether the node was a member and no longer is.
 fn has_gone(node: NodeId, seen_by: &Node) -> bool {
     let members = &seen_by.view().members;
     members.nodes.contains_key(&node) && members.current().all(|(current, _)| *current != node)
 }
 
-/// Who was dialled.
+/// The node that answered a dial.
 struct Met {
     node: NodeId,
-    /// Has it begun or joined a cluster? One that has not may be about to join another.
+    /// Whether it has created or joined a cluster. If not, it may be about to join another.
     is_member: bool,
     capabilities: Capabilities,
     sequence: Sequence,
-    /// Where it tells others to reach it; nothing of an earlier release.
+    /// Its advertised address. Earlier releases do not send one.
     peer_address: Option<SocketAddr>,
 }
 
@@ -204,9 +204,9 @@ async fn dial(address: SocketAddr, node: &Node, own: SocketAddr, lane: Lane) -> 
         (_, Reply::InUse(why), _) => Err(Error::IdInUse(address, why)),
         (stream, Reply::Welcome(Welcome { versions, capabilities, cluster: theirs, node: other }), more) => {
             match differences(versions, theirs, cluster) {
-                Some(why) => Err(Error::Join(address, invalid(format!("the node there cannot be talked to: {why}")))),
+                Some(why) => Err(Error::Join(address, invalid(format!("the node there is incompatible: {why}")))),
                 None => {
-                    // Who numbers no frames has sent none.
+                    // A node that does not number frames sends no salt.
                     let (salt, rest) = postcard::take_from_bytes(&more).unwrap_or_default();
                     let sequence = Sequence::new(salt, capabilities);
                     let peer_address = postcard::from_bytes(rest).unwrap_or_default();
@@ -218,28 +218,28 @@ async fn dial(address: SocketAddr, node: &Node, own: SocketAddr, lane: Lane) -> 
     }
 }
 
-/// Who speaks TLS ends a connection without a word if the other does not.
+/// Adds a hint to a failed handshake: a TLS node closes a plain connection without a reply.
 fn not_greeted(why: std::io::Error, by_tls: bool) -> std::io::Error {
     match why.kind() {
         ErrorKind::ConnectionReset | ErrorKind::UnexpectedEof if !by_tls => std::io::Error::new(
             why.kind(),
-            "it ended the connection without a word, as one does that speaks TLS: give this node --peer-tls-cert, --peer-tls-key and --peer-tls-ca as well",
+            "it closed the connection without a reply, so it may require TLS: give this node --peer-tls-cert, --peer-tls-key and --peer-tls-ca as well",
         ),
         _ => why,
     }
 }
 
-/// Finds out who is at the place given with `--join`, and by which of its addresses he answers.
+/// Finds the node at the `--join` address. Returns its id and the address at which it answered.
 pub(crate) async fn find(place: &Place, node: &Node, own: SocketAddr) -> Result<(NodeId, SocketAddr), Error> {
     let deadline = Instant::now() + JOIN_TIME;
     let mut refused_since = None;
     loop {
-        // A name may be another address by the next time.
+        // A name may resolve differently at the next attempt.
         match find_once(place, node, own).await {
             found @ (Ok(_) | Err(Error::OtherSlots { .. } | Error::OwnKeys(_))) => return found,
             Err(error @ (Error::Refused(..) | Error::IdInUse(..))) => {
                 if refused_since.is_none() {
-                    // One that has been a member goes on with those it knows, and asks no more.
+                    // Log now: a former member may continue with the nodes that it knows, and cancel this search.
                     tracing::warn!("{error}");
                 }
                 let since = *refused_since.get_or_insert_with(Instant::now);
@@ -254,15 +254,15 @@ pub(crate) async fn find(place: &Place, node: &Node, own: SocketAddr) -> Result<
     }
 }
 
-/// Who does not reach a member where that one says that it listens would join its cluster and hear nothing of it.
+/// Checks that a member is reachable at its advertised address. Otherwise this node would join and then hear nothing.
 async fn look_whether_it_is_reached(other: &Met, dialled: SocketAddr) -> Result<(), Error> {
     let Some(place) = other.peer_address.filter(|place| *place != dialled) else { return Ok(()) };
     let why = cannot_reach(place).await;
     why.map_or(Ok(()), |why| Err(Error::OutOfReach { dialled, place, why }))
 }
 
-/// Looks again and again who is at the old address of a node that has moved, until all are heard: of two that have
-/// exchanged their addresses neither would dial, each knowing the other at its own.
+/// Polls the old address of a node that has moved, until all members are reachable. Two nodes that swapped addresses
+/// would never dial each other, since each lists the other at its own address.
 pub(crate) async fn look_for_successor(before: SocketAddr, node: Arc<Node>, own: SocketAddr) {
     let is_anybody_missing = || {
         let view = node.view();
@@ -282,7 +282,7 @@ async fn find_once(place: &Place, node: &Node, own: SocketAddr) -> Result<(NodeI
     let unresolved = |why| Error::Unresolved(place.to_string(), why);
     let addresses = lookup_host((place.host(), place.port().unwrap_or(0))).await.map_err(unresolved)?;
     let mut last = Error::JoinsItself(place.to_string());
-    // Names of several nodes may be this one's as well.
+    // A name that covers several nodes may include this one.
     for address in addresses.filter(|address| *address != own) {
         match dial(address, node, own, Lane::Bulk).await {
             Ok((_, other)) if !other.is_member => last = Error::JoinsOthers(address),

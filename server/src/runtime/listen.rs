@@ -1,5 +1,5 @@
-//! Listening: what other nodes say comes in on the connections that they have dialled. Nothing that arrives is believed
-//! before its frame's sum is right, and nobody is heard who is not of this cluster.
+//! Incoming peer connections, which carry everything that other nodes send. A frame is used only after its checksum is
+//! verified, and only nodes of this cluster are accepted.
 
 use std::collections::VecDeque;
 use std::io::ErrorKind;
@@ -29,16 +29,16 @@ use crate::peer::sequence::Sequence;
 use crate::peer::transit::HeldUp;
 use crate::peer::{CreditGuard, GUESTS, HANDSHAKE_TIMEOUT, REDIAL_TIME, SAY_AGAIN_TIME, SILENT_TIME, tune};
 
-/// A peer that talks is noted as alive once in so many milliseconds.
+/// The minimum interval, in milliseconds, between liveness updates for a peer.
 const NOTE_ALIVE_MS: u64 = 100;
-/// How long a node that is to join may take to answer at its own address.
+/// The timeout for reaching a joining node at its advertised address.
 const REACH_TIME: Duration = Duration::from_secs(1);
-/// So many strangers may be greeting at once; for one more the one who has been at it for longest has to go. A node says
-/// its greeting at once, so that hundreds who say nothing keep none away.
+/// The limit on pending handshakes; one more evicts the oldest. A real node sends its handshake at once, so hundreds of
+/// idle connections cannot keep it out.
 const STRANGERS: usize = 256;
 const GUEST_TIME: Duration = Duration::from_secs(60);
 
-/// Takes the connections of other nodes.
+/// Accepts connections from other nodes.
 pub(crate) async fn accept(listener: TcpListener, node: Arc<Node>) {
     let strangers = file_limit::for_others(STRANGERS);
     let (mut doors, mut said_at) = (VecDeque::<Weak<Notify>>::with_capacity(strangers), None::<Instant>);
@@ -52,9 +52,7 @@ pub(crate) async fn accept(listener: TcpListener, node: Arc<Node>) {
                     first.notify_one();
                     if said_at.is_none_or(|at| at.elapsed() > SAY_AGAIN_TIME) {
                         said_at = Some(Instant::now());
-                        tracing::warn!(
-                            "{strangers} connections greet at the peer port at once: the first of them have to go"
-                        );
+                        tracing::warn!("{strangers} handshakes are pending at the peer port: closing the oldest");
                     }
                 }
                 let door = Rc::new(Notify::new());
@@ -63,7 +61,7 @@ pub(crate) async fn accept(listener: TcpListener, node: Arc<Node>) {
                 tokio::task::spawn_local(async move {
                     let met = tokio::select! {
                         met = timeout(HANDSHAKE_TIMEOUT, meet(stream, &node)) => met.unwrap_or_else(|_| Err(ErrorKind::TimedOut.into())),
-                        () = door.notified() => Err(std::io::Error::new(ErrorKind::TimedOut, "others wait to greet")),
+                        () = door.notified() => Err(std::io::Error::new(ErrorKind::TimedOut, "too many handshakes are pending")),
                     };
                     drop(door);
                     match met {
@@ -71,7 +69,7 @@ pub(crate) async fn accept(listener: TcpListener, node: Arc<Node>) {
                         Ok(None) => {}
                         Err(why) => {
                             node.peers.counters.refused();
-                            // Whoever is refused comes again and again; and an expired certificate has done so for longer
+                            // Refused nodes retry. Digits are stripped because an expired certificate's error differs
                             // each time.
                             let reason = why.to_string().replace(|letter: char| letter.is_ascii_digit(), "");
                             if node.peers.complaints_of_strangers.is_news(&format!("{} {reason}", from.ip())) {
@@ -89,10 +87,10 @@ pub(crate) async fn accept(listener: TcpListener, node: Arc<Node>) {
     }
 }
 
-/// Who was greeted.
+/// A connection after a successful handshake.
 type Guest = (Box<dyn Duplex>, Hello, Sequence);
 
-/// Greets whoever has dialled; nobody, if he goes without a word: he wanted to know whether anybody is there.
+/// Performs the handshake. Returns `None` if the caller closes without sending, as a reachability probe does.
 async fn meet(stream: TcpStream, node: &Node) -> std::io::Result<Option<Guest>> {
     let from = stream.peer_addr()?.ip();
     if stream.peek(&mut [0]).await? == 0 {
@@ -107,7 +105,7 @@ async fn meet(stream: TcpStream, node: &Node) -> std::io::Result<Option<Guest>> 
     let hello = read_hello(&mut stream).await?;
     let is_known = tls.as_ref().is_some_and(|tls| tls.is_mutual) || node.options.unprotected;
     let stranger = (!is_known && !from.to_canonical().is_loopback()).then(|| {
-        "this node takes other machines only by --peer-tls-cert with certificates, or if started with --unprotected"
+        "this node accepts other machines only with mutual TLS (--peer-tls-cert), or if started with --unprotected"
             .to_owned()
     });
     let cluster = node.view().members.cluster;
@@ -136,12 +134,12 @@ async fn meet(stream: TcpStream, node: &Node) -> std::io::Result<Option<Guest>> 
         }),
     };
     let salt = uuid::Uuid::new_v4().as_u64_pair().1;
-    // Who joins looks whether he reaches this node there.
+    // A joining node checks that it can reach this address.
     stream.write_all(&encode(&(reply, salt, own_address(node)))).await?;
     stream.flush().await?;
     match why {
         Some(why) => {
-            // Whether it is heard or not, the connection ends.
+            // The connection closes whether or not the refusal arrives.
             let _ = stream.shutdown().await;
             Err(invalid(format!("node {} at {}: {why}", hello.node, hello.peer_address)))
         }
@@ -152,7 +150,7 @@ async fn meet(stream: TcpStream, node: &Node) -> std::io::Result<Option<Guest>> 
     }
 }
 
-/// Why nobody takes a connection there, if it is so.
+/// Probes an address, and returns the reason if it accepts no connection.
 pub(crate) async fn cannot_reach(place: SocketAddr) -> Option<String> {
     match timeout(REACH_TIME, TcpStream::connect(place)).await {
         Ok(Ok(_)) => None,
@@ -161,7 +159,7 @@ pub(crate) async fn cannot_reach(place: SocketAddr) -> Option<String> {
     }
 }
 
-/// Why one that is no member yet must not become one: it would be given partitions, and hear of nothing.
+/// Returns a refusal if a joining node is unreachable: it would be assigned partitions and receive nothing.
 async fn out_of_reach(node: &Node, hello: &Hello) -> Option<String> {
     if node.view().members.nodes.contains_key(&hello.node) {
         return None;
@@ -169,7 +167,7 @@ async fn out_of_reach(node: &Node, hello: &Hello) -> Option<String> {
     let place = hello.peer_address;
     let why = cannot_reach(place).await?;
     Some(format!(
-        "{} cannot reach it at {place}, where it says that it listens ({why}): open the way there, or start it with --peer-advertise HOST:PORT",
+        "{} cannot reach it at {place}, its advertised address ({why}): make that address reachable, or start it with --peer-advertise HOST:PORT",
         node.view().name(node.id)
     ))
 }
@@ -180,7 +178,7 @@ async fn read_hello(stream: &mut Box<dyn Duplex>) -> std::io::Result<Hello> {
     match head.split_last() {
         Some((form, magic)) if magic == MAGIC && *form == FORM => Ok(read_handshake(stream).await?.0),
         Some((form, magic)) if magic == MAGIC => Err(invalid(format!(
-            "it greets in form {form}, this node in form {FORM}: nodes of releases that far apart cannot talk"
+            "it uses handshake format {form}, this node format {FORM}: their releases are incompatible"
         ))),
         _ => Err(invalid("it does not speak the peer protocol")),
     }
@@ -191,9 +189,9 @@ async fn hear(stream: Box<dyn Duplex>, hello: Hello, sequence: Sequence, node: &
     if let Err(why) = listen_to(stream, node, &hello, (connection, sequence)).await {
         let view = node.view();
         let member = view.members.nodes.contains_key(&hello.node).then(|| view.name(hello.node));
-        node.peers.note_end("connection of", member.as_deref(), &why);
+        node.peers.note_end("connection from", member.as_deref(), &why);
     }
-    // One that has said nothing was only a greeting.
+    // A connection that carried no frames was only a handshake.
     if node.peers.with_callers(|callers| callers.ended(hello.node, connection)) {
         node.with_cluster(|cluster, now, out| cluster.lost(hello.node, now, out));
     }
@@ -217,7 +215,7 @@ async fn listen_to(
         true => None,
         false => Some(node.peers.guests.try_acquire().map_err(|_| {
             let guests = file_limit::for_others(GUESTS);
-            turned_away(format!("{guests} connections of nodes that are no members are open already"))
+            turned_away(format!("{guests} connections from non-members are already open"))
         })?),
     };
     let stays_until = Instant::now() + GUEST_TIME;
@@ -226,13 +224,13 @@ async fn listen_to(
         let (frame, bytes) = if guest.is_none() {
             read(&mut stream, &mut sequence, || FRAME_BYTES).await?
         } else {
-            // It may have become a member by the time at which something comes.
+            // It may have become a member by the time a frame arrives.
             let limit_bytes = || if is_member() { FRAME_BYTES } else { STRANGER_FRAME_BYTES };
             let mut reading = std::pin::pin!(read(&mut stream, &mut sequence, limit_bytes));
             match timeout_at(stays_until, &mut reading).await {
                 Ok(read) => read?,
                 Err(_) if is_member() => reading.await?,
-                Err(_) => return Err(turned_away("it has greeted, and not become a member")),
+                Err(_) => return Err(turned_away("it completed the handshake but did not become a member")),
             }
         };
         let cut = node.peers.is_cut_from(from);
@@ -241,7 +239,7 @@ async fn listen_to(
         if is_noted {
             noted_at_ms = now_ms;
             note(node, hello, connection, now_ms)?;
-            // One that was only cut off does not know that it has been removed, and goes on: it is told when it dials again.
+            // A node that was removed during a netsplit does not know it. It learns when it redials.
             if let Some(why) = dismissed(node, hello) {
                 return Err(invalid(why));
             }
@@ -251,12 +249,10 @@ async fn listen_to(
             node.peers.counters.strange();
             if !std::mem::replace(&mut is_told, true) {
                 let address = hello.peer_address;
-                tracing::warn!(
-                    "node {from} at {address} is no member of the cluster (yet): what it asks for is dropped"
-                );
+                tracing::warn!("node {from} at {address} is not a member of the cluster (yet): dropping its requests");
             }
             if matches!(frame, PeerFrame::Core(_)) {
-                // It has been dealt with.
+                // Return its credit.
                 drop(credit.owe(bytes));
             }
             continue;
@@ -276,9 +272,9 @@ async fn listen_to(
                 continue;
             }
             PeerFrame::Core(message) => {
-                let owed = credit.owe(bytes).ok_or_else(|| invalid("it has sent more than there was credit for"))?;
+                let owed = credit.owe(bytes).ok_or_else(|| invalid("it exceeded its flow-control credit"))?;
                 let mut held_up = sequence.transit().map(|transit| transit.held_up()).unwrap_or_default();
-                // What is large takes its time on a slow link, and nobody is taken for gone by it.
+                // Large frames are slow on a slow link, and the sender does not give up on a node for that.
                 held_up.is_given_up &= hello.lane == Lane::Requests;
                 if !cut {
                     deliver(node, from, message, owed, held_up);
@@ -286,7 +282,7 @@ async fn listen_to(
             }
             _ if cut => continue,
             PeerFrame::Gossip(gossip) if !gossip.is_sound() => {
-                return Err(invalid("it tells of a run of a node that no node comes to"));
+                return Err(invalid("its gossip names an impossible incarnation"));
             }
             PeerFrame::Gossip(gossip) => node.with_cluster(|cluster, now, out| cluster.receive(from, gossip, now, out)),
             PeerFrame::Publish(topic, channel, payload) => drop(node.pubsub.publish(topic, &channel, &payload)),
@@ -297,7 +293,7 @@ async fn listen_to(
     }
 }
 
-/// Why one that has been greeted is not heard any further, though it has said nothing wrong.
+/// The error for closing a connection after the handshake, without any protocol violation.
 fn turned_away(why: impl Into<String>) -> std::io::Error {
     std::io::Error::new(std::io::ErrorKind::PermissionDenied, why.into())
 }
@@ -311,7 +307,7 @@ impl Drop for Task {
     }
 }
 
-/// Notes that a node talks, unless another has its id by now.
+/// Records that a node is sending, unless another process has its id by now.
 fn note(node: &Node, hello: &Hello, connection: u64, now_ms: u64) -> std::io::Result<()> {
     let objection = node.peers.with_callers(|callers| match hello.lane {
         Lane::Requests => callers.hear(hello.node, hello.peer_address, connection, now_ms).err(),
@@ -326,24 +322,24 @@ fn note(node: &Node, hello: &Hello, connection: u64, now_ms: u64) -> std::io::Re
     }
 }
 
-/// Where this node tells others to reach it.
+/// Returns this node's advertised peer address.
 fn own_address(node: &Node) -> Option<SocketAddr> {
     node.view().members.nodes.get(&node.id).map(|member| member.peer_address)
 }
 
-/// Why two nodes of which one is told of at no address cannot be in one cluster: a third one would not find it.
+/// Returns a refusal if either node advertises a wildcard address, at which a third node could not find it.
 fn nowhere(ours: SocketAddr, theirs: SocketAddr) -> Option<String> {
     if ours.ip().is_unspecified() {
         return Some(format!(
-            "this node tells others to reach it at {ours}, which is no address: start it with --advertise HOST, where they can"
+            "this node advertises the wildcard address {ours}: start it with --advertise HOST, naming a host that other nodes can reach"
         ));
     }
     theirs.ip().is_unspecified().then(|| {
-        format!("it tells others to reach it at {theirs}, which is no address: start it with --advertise HOST, where they can")
+        format!("it advertises the wildcard address {theirs}: start it with --advertise HOST, naming a host that other nodes can reach")
     })
 }
 
-/// Why a node must not be let in.
+/// Returns a refusal if the node's id is in use.
 fn objection(node: &Node, hello: &Hello) -> Option<String> {
     let now_ms = node.now_ms();
     node.peers
@@ -351,7 +347,7 @@ fn objection(node: &Node, hello: &Hello) -> Option<String> {
         .map(|objection| in_words(objection, hello))
 }
 
-/// Why a node that was a member must not go on as one: nobody would hear of what it is told.
+/// Returns a refusal if the node was removed or replaced: no other node would receive its writes.
 fn dismissed(node: &Node, hello: &Hello) -> Option<String> {
     let members = &node.view().members;
     let was_one =
@@ -359,11 +355,11 @@ fn dismissed(node: &Node, hello: &Hello) -> Option<String> {
     was_one.then(|| {
         let successor = members.nodes.iter().find(|(_, member)| member.replaces.contains(&hello.node));
         let what = match successor {
-            Some((successor, _)) => format!("{} has taken its place", node.view().name(*successor)),
+            Some((successor, _)) => format!("{} replaced it", node.view().name(*successor)),
             None => "it was removed from the cluster".to_owned(),
         };
         format!(
-            "{what} while it did not answer, and what it alone has taken since is not in the cluster: start it with an empty data directory and --join, or on its own directory with --alone to look at what it has"
+            "{what} while it was unreachable, so the cluster lacks the writes that only it has accepted since: start it with an empty data directory and --join, or on its own directory with --alone to inspect its data"
         )
     })
 }
@@ -381,7 +377,7 @@ fn in_words(objection: Objection, hello: &Hello) -> String {
     }
 }
 
-/// A message from another node, for the worker that has the partition.
+/// Delivers a peer's message to the worker that serves its partition.
 pub(crate) fn deliver(node: &Node, from: NodeId, message: Box<Message>, owed: CreditGuard, held_up: HeldUp) {
     let owner = worker_of(message.partition(), node.workers());
     node.tell(owner, ToWorker::Peer(FromPeer { from, message, owed, since: std::time::Instant::now(), held_up }));
@@ -398,9 +394,9 @@ mod tests {
         assert_eq!(nowhere(well, address("[::1]:1")), None);
         for none in ["0.0.0.0:17001", "[::]:17001"].map(address) {
             let why = nowhere(none, well).expect("others could not reach it");
-            assert!(why.starts_with(&format!("this node tells others to reach it at {none}")), "{why}");
+            assert!(why.starts_with(&format!("this node advertises the wildcard address {none}")), "{why}");
             let why = nowhere(well, none).expect("others could not reach it");
-            assert!(why.starts_with("it tells") && why.contains("--advertise HOST"), "{why}");
+            assert!(why.starts_with("it advertises") && why.contains("--advertise HOST"), "{why}");
         }
     }
 }

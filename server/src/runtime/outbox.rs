@@ -1,4 +1,4 @@
-//! A connection's replies, which leave in the order of its commands however they complete.
+//! A connection's reply queue. Replies leave in command order, whatever order they complete in.
 
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
@@ -10,34 +10,34 @@ use tokio::task::AbortHandle;
 
 use crate::resp::{Protocol, Reply};
 
-/// How many commands of one connection may be under way; then nothing more is read until some are answered.
+/// The limit on a connection's commands in flight. Above it, reading stops.
 const PIPELINE_COMMANDS: usize = 1_024;
 
-/// How many bytes of replies may wait for the client; then nothing more is carried out until it has taken them.
+/// The limit on reply bytes that wait for the client. Above it, execution stops.
 const WAITING_BYTES: usize = 8 * 1024 * 1024;
 
-/// How many bytes a reply has, as long as nobody knows.
+/// The initial estimate of a reply's size.
 const FIRST_REPLY_BYTES: usize = WAITING_BYTES / 64;
 
-/// The place of a reply in its connection's order.
+/// The position of a reply in its connection's order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SlotId(u64);
 
-/// Replies on their way out.
+/// The pending replies of one connection.
 pub struct Outbox {
     pub(super) ready: RefCell<Vec<u8>>,
-    /// What is filled and cannot leave yet.
+    /// The bytes of replies that wait for an earlier one.
     pub(super) held_bytes: Cell<usize>,
-    /// How many bytes replies have had of late: those of the commands under way may have as many.
+    /// The recent reply size, used as the estimate for commands in flight.
     reply_bytes: Cell<usize>,
     slots: RefCell<VecDeque<Option<Vec<u8>>>>,
     first: Cell<u64>,
-    /// Has anything happened since the connection last took what was ready? And who waits for that.
+    /// Whether anything has happened since the last `take`, and the task that waits for it.
     pub(super) has_news: Cell<bool>,
     pub(super) waker: Cell<Option<Waker>>,
-    /// The command that all others of the connection wait for.
+    /// The blocked command, which holds up the rest of the connection.
     pub(super) waiting: RefCell<Option<AbortHandle>>,
-    /// The next command, or the last that has begun, is alone: nothing is under way beside it.
+    /// The next or latest command must run alone.
     pub(super) in_turn: Cell<bool>,
 }
 
@@ -64,7 +64,7 @@ impl Outbox {
         SlotId(self.first.get() + slots.len() as u64 - 1)
     }
 
-    /// The replies to a command are there. Those at the head of the queue can leave.
+    /// Stores a command's replies. Those at the head of the queue become ready to write.
     pub fn fill(&self, slot: SlotId, protocol: Protocol, replies: &[Reply]) {
         let mut slots = self.slots.borrow_mut();
         let index = (slot.0 - self.first.get()) as usize;
@@ -92,12 +92,12 @@ impl Outbox {
         self.wake();
     }
 
-    /// Long replies are noticed at once, and forgotten by and by.
+    /// Updates the size estimate: it rises at once and decays gradually.
     fn expect_like(&self, bytes: usize) {
         self.reply_bytes.set(bytes.max(self.reply_bytes.get() / 2));
     }
 
-    /// A command waits for something, and the following ones for it; its reply may be none.
+    /// Runs a blocking command, which holds up the following ones. It may produce no reply.
     pub fn wait(
         self: &Rc<Self>,
         slot: SlotId,
@@ -119,12 +119,12 @@ impl Outbox {
         self.waiting.borrow().is_some()
     }
 
-    /// A message that is no reply (of pub/sub): it may stand between any two replies.
+    /// Appends a push message, which may come between any two replies.
     pub(super) fn push(&self, protocol: Protocol, message: &Reply) {
         message.encode(protocol, &mut self.ready.borrow_mut());
     }
 
-    /// May another command be carried out?
+    /// Returns whether another command may start.
     pub(super) fn has_room(&self) -> bool {
         let under_way = self.under_way();
         let expected_bytes = under_way * self.reply_bytes.get();
@@ -134,7 +134,7 @@ impl Outbox {
             && self.ready_bytes() + self.held_bytes.get() < WAITING_BYTES
     }
 
-    /// How much waits for the client.
+    /// Returns the bytes that are ready to write.
     pub(super) fn ready_bytes(&self) -> usize {
         self.ready.borrow().len()
     }
@@ -153,7 +153,7 @@ impl Outbox {
         self.waker.take().into_iter().for_each(Waker::wake);
     }
 
-    /// Waits for something to happen after the last [`Outbox::take`]: a reply that has left already wakes nobody.
+    /// Waits for an event after the last [`Outbox::take`]. A reply that was already taken does not count.
     pub(super) fn news(&self) -> impl Future<Output = ()> {
         poll_fn(|cx| {
             if self.has_news.get() {

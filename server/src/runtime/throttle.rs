@@ -1,46 +1,45 @@
-//! How fast partitions are copied to those that are being filled: as fast as may be while clients are answered in time,
-//! and more and more slowly while they are not.
+//! Throttles partition transfers: full speed while clients are answered in time, and slower while they are not.
 //!
-//! Once a second the slowest hundredth of the second's commands is looked at: if it took longer than
-//! `stream-latency-ms`, the speed is halved. Copying begins slowly, and doubles its speed each second until somebody has
-//! to wait; from then on it grows by a sixty-fourth of the greatest. (Slow start, additive increase and multiplicative
-//! decrease are those of TCP, RFC 5681; Dynamo, 2007, section 6.5, takes the 99th percentile as its measure as well.)
+//! Once a second, the p99 latency of that second's commands is compared with `stream-latency-ms`. If it is higher, the
+//! rate is halved. A transfer starts slowly and doubles its rate each second until clients are delayed; from then on it
+//! grows by 1/64 of the maximum. (Slow start, additive increase and multiplicative decrease are those of TCP, RFC 5681;
+//! Dynamo, 2007, section 6.5, also uses the 99th percentile.)
 
 use std::time::Duration;
 
 use crate::telemetry::latency::{Counts, Latencies};
 
-/// How fast copying begins.
+/// The initial rate.
 const FIRST_BYTES_PER_S: u64 = 4 * 1024 * 1024;
-/// However slowly clients are answered, copying goes on.
+/// The minimum rate, however slow commands are.
 const LEAST_BYTES_PER_S: u64 = 256 * 1024;
-/// Of fewer commands a few slow ones say nothing; but a node that is held up answers few, and most of them late.
+/// With fewer commands the p99 is noise, so most must be slow, as they are on a stalled node.
 const COMMANDS: u64 = 100;
-/// That no client is answered may mean that all of them wait; after so many seconds it does not.
+/// No replies may mean that all clients are stalled. After this many seconds it means that the node is idle.
 const QUIET_S: u32 = 10;
-/// After so many seconds without copying, it begins anew.
+/// After this many seconds without a transfer, the rate resets.
 const REST_S: u32 = 10;
 
-/// The speed of copying, and what it follows from.
+/// The transfer rate, and the state that controls it.
 #[derive(Debug)]
 pub(crate) struct Throttle {
     bytes_per_s: u64,
     seen: Counts,
-    /// Has anybody been late since copying began?
+    /// Whether commands have been slow since the transfer began.
     was_late: bool,
-    /// For how many seconds no command has been answered.
+    /// Seconds since a command was last answered.
     quiet_s: u32,
-    /// For how many seconds nothing has been copied.
+    /// Seconds since something was last transferred.
     rests_s: u32,
 }
 
 impl Throttle {
-    /// Nothing is copied so far.
+    /// Creates a throttle at the initial rate.
     pub(crate) fn new(latencies: &Latencies) -> Self {
         Self { bytes_per_s: FIRST_BYTES_PER_S, seen: latencies.counts(), was_late: false, quiet_s: QUIET_S, rests_s: 0 }
     }
 
-    /// A second has passed, in which something was copied or not: how fast to go on, at most so fast.
+    /// Adjusts the rate. Call once a second, with whether anything was transferred.
     pub(crate) fn follow(&mut self, latencies: &Latencies, copied: bool, limit: Duration, most_bytes_per_s: u64) {
         let now = latencies.counts();
         let (all, slow) = now.since(&self.seen, limit);

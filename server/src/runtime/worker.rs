@@ -1,7 +1,8 @@
-//! A worker: one thread, one replica core with its share of the partitions, and the connections it was given.
+//! A worker: one thread with one replica core and its share of the partitions. This file routes requests and answers
+//! and executes the core's actions; `event_loop` drives it.
 //!
-//! Shared-nothing: a request for a partition of another worker travels to it as a message, and its answer back.
-//! What a turn writes goes to the disk thread in one piece when the turn is over, behind what it tells other nodes.
+//! Workers share nothing: a request for another worker's partition travels there as a message, and the answer travels
+//! back. At the end of a turn its writes go to the disk thread in one piece, after its messages to other nodes.
 
 mod bulk;
 pub(crate) mod event_loop;
@@ -35,25 +36,25 @@ use crate::runtime::worker::gather::Gather;
 use crate::runtime::worker::settings::settings;
 use crate::storage::disk::view::DiskView;
 
-/// How many messages one turn takes from the inbox.
+/// The maximum number of messages that one turn takes from the inbox.
 const TURN_MESSAGES: usize = 512;
 
-/// Held by a worker: if it panics, as an application's own code may, the process ends. Its share of the partitions would
-/// answer nobody, while the others take the node for well.
+/// Aborts the process if a worker panics, as application code may. Otherwise the worker's partitions would go unserved
+/// while peers consider the node healthy.
 pub(crate) struct AbortOnPanic;
 
 impl Drop for AbortOnPanic {
     fn drop(&mut self) {
         if std::thread::panicking() {
             tracing::error!(
-                "a worker has panicked, and so the node ends; what was answered is as durable as was asked for"
+                "a worker panicked, so the node aborts; acknowledged writes are as durable as was requested"
             );
             std::process::abort();
         }
     }
 }
 
-/// Who waits for an answer.
+/// The recipient of an answer.
 enum Waiter {
     Here(Rc<Gather>, usize),
     Worker(usize, RequestId),
@@ -86,25 +87,25 @@ pub struct Worker {
     waiters: HashMap<RequestId, Waiter, foldhash::fast::FixedState>,
     next_id: u64,
     started: Instant,
-    /// What the clock on the wall said at some moment of late.
+    /// A recent reading of the wall clock, and when it was taken.
     wall: (Instant, Duration),
     actions: Vec<Action>,
     answered: VecDeque<(Rc<Gather>, usize, Answer)>,
     settling: bool,
-    /// What other nodes have sent in this turn, and all that came while the disk is behind.
+    /// Credit for the peer messages of this turn, and for all that arrive while the disk is behind.
     owed: Vec<CreditGuard>,
     bulk: Bulk,
     /// Requests that wait for memory, in the order of their arrival.
     put_off: VecDeque<PutOff>,
-    /// For when there is a timer for what the core has to do next.
+    /// The due time of the pending timer for the core.
     timed_ms: Option<u64>,
     throttle: Throttle,
     ticks: u64,
-    /// What it kept for owners that did not answer, last.
+    /// The stand-in bytes last reported.
     standing_bytes: u64,
 }
 
-/// A worker as its connections hold it, with the commands that they have under way there.
+/// A connection's handle to its worker and to the worker's admission control.
 #[derive(Clone)]
 pub struct WorkerRef(Rc<RefCell<Worker>>, Rc<Admission>);
 
@@ -140,7 +141,7 @@ impl Worker {
         })
     }
 
-    /// Both clocks by one look at one of them: how far they are apart is seen anew with each tick.
+    /// Derives both clocks from one monotonic reading. Each tick refreshes the offset.
     fn now_at(&self, at: Instant) -> Now {
         let (noted, wall) = self.wall;
         let wall = wall + at.saturating_duration_since(noted);
@@ -152,9 +153,9 @@ impl Worker {
         self.handle_at(self.now_at(Instant::now()), event, None);
     }
 
-    /// Handles an event; what it writes may be known to be one client's.
+    /// Handles an event. `writer` is the client that causes its writes, if known.
     fn handle_at(&mut self, now: Now, event: Event, writer: Option<u64>) {
-        // Also in tasks of connections, whose runtime bears a panic.
+        // Also needed in connection tasks, whose panics the runtime would catch.
         let _abort_on_panic = AbortOnPanic;
         let mut actions = std::mem::take(&mut self.actions);
         self.core.handle(now, event, &self.disk, &mut actions);
@@ -174,7 +175,7 @@ impl Worker {
                     if let Some(peer) = told_by {
                         self.node.peers.counters.claimed();
                         tracing::warn!(
-                            "{} knows of events of this run that this node has not written: the data directory here is an old copy, or one of two, or that is not true; nothing of it was taken",
+                            "ignoring events from {} that this incarnation has not written: this data directory is an old copy or a duplicate, or the events are false",
                             self.node.view().name(peer)
                         );
                     }
@@ -193,7 +194,7 @@ impl Worker {
         self.actions = actions;
     }
 
-    /// An answer is there. Those for a connection here are handed out when nothing of the worker is borrowed.
+    /// Routes an answer. Those for local connections are delivered later, when the worker is not borrowed.
     fn answer(&mut self, id: RequestId, answer: Answer) {
         let waiter = self.waiters.remove(&id);
         let answer = match waiter.as_ref().and_then(Waiter::budget) {
@@ -202,7 +203,7 @@ impl Worker {
         };
         match waiter {
             Some(Waiter::Here(gather, place)) => self.answered.push_back((gather, place, answer)),
-            // Whoever waited may be gone.
+            // The caller may be gone.
             Some(Waiter::Outside(waits, _)) => drop(waits.send(answer)),
             Some(Waiter::Worker(worker, id)) => {
                 let weight = self.node.scales.weigh_answer(&answer);
@@ -212,15 +213,14 @@ impl Worker {
         }
     }
 
-    /// How much waits for the disk, if that is too much.
+    /// Returns the disk backlog if it is over the limit.
     fn is_busy(&self) -> Option<u64> {
         let (backlog, limit) = (self.disk.backlog_bytes() as u64, self.node.config.backlog_bytes.get());
         (backlog > limit / self.node.workers() as u64).then_some(backlog)
     }
 
-    /// A write that somebody has passed on fails at once if too much waits for the disk, or if its client may have been told
-    /// that it has: nothing is changed. (The story: a node stood still for some seconds, and then carried out what had been
-    /// given up, over what clients had written since.)
+    /// Fails a forwarded write, changing nothing, if the disk backlog is over the limit or its client may already have
+    /// been told that it failed. After a stall, executing such a write would overwrite what clients have written since.
     fn is_refused(&self, from: NodeId, message: &Message, held_up: HeldUp) -> bool {
         let (Message::Forward(ticket, request) | Message::ForwardWrite(ticket, request)) = message else {
             return false;
@@ -254,7 +254,7 @@ impl Worker {
     }
 
     fn handle_message(&mut self, from: NodeId, message: Message, since: Instant, held_up: HeldUp) {
-        // Whoever asked may have given up by now.
+        // The caller may have given up by now.
         match message.after((since.elapsed() + held_up.time).as_millis() as u64) {
             Some(message) if self.is_refused(from, &message, held_up) => {}
             Some(message) => self.handle(Event::Peer(from, message)),
@@ -305,12 +305,12 @@ impl Worker {
         if owner != self.index {
             return self.node.tell(owner, ToWorker::Ask { request, worker: self.index, id, client });
         }
-        // Who removes everything is told of each key: he cannot know which there were.
+        // A client that clears everything gets an invalidation per key: it cannot know which keys existed.
         let names_keys = !matches!(request.operation, Operation::Write(Write::Clear));
         let writer = client.filter(|_| names_keys && self.node.tracking.count() > 0);
         let now = self.now_at(Instant::now());
         if writer.is_some() {
-            // What is due by now would be in the same batch, and is not this client's.
+            // Handle due work first: it would share the batch, and is not this client's.
             self.handle_at(now, Event::Due, None);
         }
         self.handle_at(now, Event::Client(id, request), writer);
@@ -318,7 +318,7 @@ impl Worker {
 }
 
 impl WorkerRef {
-    /// The answer to a read of this moment that needs nobody else, and that this worker has the partition for.
+    /// Answers a read at once, if it needs no other node and this worker serves its partition.
     pub fn read_alone(&self, request: &Request, at: Instant) -> Option<Answer> {
         let worker = self.0.borrow();
         let is_here = worker_of(request.partition, worker.node.workers()) == worker.index;
@@ -327,13 +327,13 @@ impl WorkerRef {
         may_start.then(|| worker.core.read_alone(worker.now_at(at), request, &worker.disk)).flatten()
     }
 
-    /// Asks the replicas; the answer comes to the gathering of a command, at this place of it.
+    /// Sends a request to the replicas. The answer goes to `gather`, at index `place`.
     pub fn ask(&self, request: Request, gather: &Rc<Gather>, place: usize) {
         self.0.borrow_mut().ask(request, Waiter::Here(Rc::clone(gather), place), Some(gather.client));
         self.1.holds(self.0.borrow().node.scales.bytes());
     }
 
-    /// Sees to it that the core is called when it wants to be.
+    /// Sets a timer for the core's next due time.
     fn set_timer(&self) {
         let worker = &mut *self.0.borrow_mut();
         let is_earlier = |due_ms: &u64| worker.timed_ms.is_none_or(|timed_ms| *due_ms < timed_ms);
@@ -345,7 +345,7 @@ impl WorkerRef {
             tokio::time::sleep(wait).await;
             {
                 let worker = &mut *this.0.borrow_mut();
-                // One that was set later, for an earlier time, may have been first.
+                // A timer set later, for an earlier time, may have fired first.
                 worker.timed_ms = worker.timed_ms.filter(|timed_ms| *timed_ms != due_ms);
                 worker.handle(Event::Due);
             }
@@ -353,7 +353,7 @@ impl WorkerRef {
         });
     }
 
-    /// Hands out the answers that have come, and what they lead to.
+    /// Delivers the answers that have arrived, and any that follow from them.
     pub fn settle(&self) {
         if std::mem::replace(&mut self.0.borrow_mut().settling, true) {
             return;
@@ -368,13 +368,13 @@ impl WorkerRef {
         worker.settling = false;
     }
 
-    /// The commands that clients have under way here.
+    /// Returns the worker's admission control.
     #[must_use]
     pub fn crowd(&self) -> &Rc<Admission> {
         &self.1
     }
 
-    /// Ends a turn: what it wrote goes to the disk.
+    /// Ends a turn and submits its writes to the disk.
     pub fn end_turn(&self) {
         self.0.borrow_mut().take_put_off();
         self.settle();

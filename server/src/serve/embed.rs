@@ -1,4 +1,4 @@
-//! A node for applications of one's own: what they ask of the replicas, from any thread.
+//! The API for applications that embed a node: requests to the replicas, from any thread.
 
 use std::sync::Arc;
 
@@ -14,7 +14,7 @@ use crate::request::call::{self, Call};
 use crate::resp::Reply;
 
 impl Node {
-    /// Carries out a command of one's own application on this node's cluster.
+    /// Executes an application's command on this node's cluster.
     ///
     /// ```
     /// use clap::Parser as _;
@@ -66,7 +66,7 @@ impl Node {
                 Step::Ask(requests) => requests,
                 Step::Wait => unreachable!("every request of the last step was answered"),
             };
-            // All of them are on their way before the first is waited for.
+            // Send all requests before waiting for the first.
             let waiting: Vec<_> = requests.into_iter().map(|(id, request)| (id, self.ask_own(request))).collect();
             step = Step::Wait;
             for (id, answer) in waiting {
@@ -75,9 +75,8 @@ impl Node {
         }
     }
 
-    /// Has the application's own procedure carried out where a key is coordinated: see
-    /// [`Procedures::call`](replica::Procedures::call). (In [`Node::run`] that is what `Write::Call` means, and `Read::Call`
-    /// what [`Node::look`] does.)
+    /// Runs the application's procedure at the key's coordinator: see [`Procedures::call`](replica::Procedures::call).
+    /// In [`Node::run`], `Write::Call` does the same, and `Read::Call` corresponds to [`Node::look`].
     ///
     /// ```
     /// use std::sync::Arc;
@@ -86,7 +85,7 @@ impl Node {
     /// use replica::{Answer, Application, Ask, Failure, Keys, Next, Operation, Procedures, Quorum, Read, Write};
     /// use server::node::Node;
     ///
-    /// /// Seats, each of whoever comes first.
+    /// /// Reserves seats, first come first served.
     /// #[derive(Debug)]
     /// struct Seats;
     ///
@@ -148,7 +147,8 @@ impl Node {
         self.say(key, Operation::Write(Write::Call(call.into()))).await
     }
 
-    /// Has it look at keys there, and say something of them: see [`Procedures::look`](replica::Procedures::look).
+    /// Runs the application's read-only procedure at the key's coordinator: see
+    /// [`Procedures::look`](replica::Procedures::look).
     ///
     /// # Errors
     /// The [`Failure`].
@@ -165,7 +165,7 @@ impl Node {
         }
     }
 
-    /// Asks the replicas on behalf of the application: its calls are told from those of the node's own commands.
+    /// Sends an application's request. Its calls are tagged, to distinguish them from the node's own commands.
     fn ask_own(&self, mut request: Request) -> impl Future<Output = Answer> + Send + use<> {
         let call = match &mut request.operation {
             Operation::Write(Write::Call(call)) | Operation::Read(Read::Call(call)) => Some(call),
@@ -191,8 +191,8 @@ impl Node {
         }
     }
 
-    /// Sweeps over every key of the cluster with the application's own map and reduce: see
-    /// [`Procedures::map`](replica::Procedures::map). Whoever drops the future asks no further.
+    /// Runs the application's map and reduce over every key of the cluster: see
+    /// [`Procedures::map`](replica::Procedures::map). Dropping the future stops further requests.
     ///
     /// ```
     /// use std::sync::Arc;
@@ -201,7 +201,7 @@ impl Node {
     /// use replica::{ByteString, CellId, CellKind, Failure, Keys, Mapped, Procedures, Read, Write};
     /// use server::node::Node;
     ///
-    /// /// Words, each a key that holds how often it was said.
+    /// /// Counts words, with one key per word.
     /// #[derive(Debug)]
     /// struct Words;
     ///

@@ -1,4 +1,4 @@
-//! What a node's first worker drives beside its core: the links to other nodes, and the doors for clients.
+//! The network tasks on a node's first worker: peer links, joining, and the client listeners.
 
 use std::io::Write as _;
 use std::net::{SocketAddr, TcpListener};
@@ -22,25 +22,25 @@ use crate::os::file_limit;
 use crate::runtime::{dial, listen};
 use crate::serve::tasks;
 
-/// What a client of another machine is told where it may not be.
-const DENIED: &[u8] = b"-DENIED this node asks for no password and so takes connections of its own machine only: \
+/// The error for a remote client when no password is set.
+const DENIED: &[u8] = b"-DENIED this node has no password, so it accepts local connections only: \
     start it with --requirepass, or with --unprotected\r\n";
-/// What a client is told that is one too many.
+/// The error for a client above `maxclients`.
 const FULL: &[u8] = b"-ERR max number of clients reached\r\n";
-/// How many of those are listened to until they have read it, and for how long: a connection that ends while something it
-/// has sent is unread takes back what it was told.
+/// How many refused connections are kept open until they have read the error, and for how long. Closing a socket with
+/// unread input resets it, which discards the error.
 const LINGERING: usize = 64;
 const LINGER_TIME: Duration = Duration::from_secs(1);
 
-/// What the first worker's thread drives beside its core.
+/// The sockets and addresses that the first worker takes over.
 pub(crate) struct Network {
     pub(crate) clients: TcpListener,
-    /// The listener for clients that come by TLS.
+    /// The listener for TLS clients.
     pub(crate) secret: Option<TcpListener>,
     pub(crate) peers: TcpListener,
     pub(crate) wanted: UnboundedReceiver<(NodeId, SocketAddr)>,
     pub(crate) peer_address: SocketAddr,
-    /// Where others reached it in its last run, if that was elsewhere.
+    /// The previous incarnation's advertised address, if it differs.
     pub(crate) moved_from: Option<SocketAddr>,
 }
 
@@ -67,7 +67,7 @@ pub(crate) async fn start_network(node: &Arc<Node>, network: Network) -> Result<
                     let accepts = accept_until_drained(listener, true, Arc::clone(&node));
                     drop(tokio::task::spawn_local(accepts));
                 }
-                Err(why) => tracing::error!("no client can come by TLS: {why}"),
+                Err(why) => tracing::error!("cannot accept TLS clients: {why}"),
             }
         }
         accept_until_drained(clients, false, node).await;
@@ -75,8 +75,8 @@ pub(crate) async fn start_network(node: &Arc<Node>, network: Network) -> Result<
     Ok(())
 }
 
-/// Finds somebody at the place of `--join`. A node that has been a member needs nobody there: others may be back before
-/// that one, or the place be its own by now.
+/// Finds the node at the `--join` address. An existing member does not need it: other members may return first, or the
+/// address may now be its own.
 async fn join(place: &Place, node: &Node, own: SocketAddr) -> Result<(), Error> {
     let hears_others = async {
         while node.is_yet_to_join() || node.view().alive.len() < 2 {
@@ -93,7 +93,7 @@ async fn join(place: &Place, node: &Node, own: SocketAddr) -> Result<(), Error> 
                 node.peers.connect(other, address, node.now_ms());
             }
             Err(why) if !matches!(why, Error::IdInUse(..)) && node.view().members.nodes.len() > 1 => {
-                tracing::warn!("{why}: the node starts with those that it knows");
+                tracing::warn!("{why}: starting with the members that this node already knows");
             }
             Err(why) => return Err(why),
         },
@@ -102,7 +102,7 @@ async fn join(place: &Place, node: &Node, own: SocketAddr) -> Result<(), Error> 
     Ok(())
 }
 
-/// Takes clients until the node ends; then the port is closed.
+/// Accepts clients until shutdown, then closes the port.
 async fn accept_until_drained(listener: tokio::net::TcpListener, by_tls: bool, node: Arc<Node>) {
     let _door = Drain::door(&node); // longer than the listener
     tokio::select! {
@@ -111,7 +111,7 @@ async fn accept_until_drained(listener: tokio::net::TcpListener, by_tls: bool, n
     }
 }
 
-/// Says why to whoever may not come in, and lets go of him. Whether it gets there or not, the connection ends.
+/// Sends an error to a refused client, best effort, and closes the connection.
 async fn turn_away(mut stream: TcpStream, why: &[u8], lingering: Arc<Semaphore>) {
     let Ok(_one_of_few) = lingering.try_acquire() else {
         let _ = stream.into_std().and_then(|mut stream| stream.write(why));
@@ -126,34 +126,32 @@ async fn turn_away(mut stream: TcpStream, why: &[u8], lingering: Arc<Semaphore>)
     let _ = timeout(LINGER_TIME, said).await;
 }
 
-/// Deals connections out to the workers in turn.
+/// Assigns connections to the workers round-robin.
 async fn accept(listener: tokio::net::TcpListener, by_tls: bool, node: Arc<Node>) {
     let (mut next, lingering) = (0, Arc::new(Semaphore::new(LINGERING)));
     let (files, wanted) = (file_limit::for_clients(), node.config.max_clients.get());
     if files < wanted && !by_tls {
         tracing::warn!(
-            "{files} clients are taken, not {wanted} (maxclients): allow more open files (ulimit -n, LimitNOFILE=)"
+            "accepting at most {files} clients, not {wanted} (maxclients): allow more open files (ulimit -n, LimitNOFILE=)"
         );
     }
     loop {
         match listener.accept().await {
             Ok((stream, from)) if node.is_closed_to(from.ip()) => {
-                tracing::warn!(
-                    "a client at {from} was refused: no password is asked for, and --unprotected was not given"
-                );
+                tracing::warn!("a client at {from} was refused: no password is set, and --unprotected was not given");
                 drop(tokio::task::spawn_local(turn_away(stream, DENIED, Arc::clone(&lingering))));
             }
             Ok((stream, from)) => match node.clients.seat(node.config.max_clients.get().min(files)) {
                 Some(seat) => match stream.into_std() {
-                    // A connection belongs to the runtime of the worker that serves it, not of the one that accepted it.
+                    // Convert it so that it can move to the runtime of the worker that serves it.
                     Ok(stream) => {
                         let tls = by_tls.then(|| node.certificates.for_clients()).flatten();
                         node.tell(next, ToWorker::Accept(stream, tls, seat));
                     }
-                    Err(why) => tracing::warn!("a connection could not be handed over: {why}"),
+                    Err(why) => tracing::warn!("cannot hand a connection to a worker: {why}"),
                 },
                 None => {
-                    tracing::warn!("a client at {from} was refused: as many are connected as may be (maxclients)");
+                    tracing::warn!("a client at {from} was refused: too many clients are connected (maxclients)");
                     node.stats.refuse_client();
                     drop(tokio::task::spawn_local(turn_away(stream, FULL, Arc::clone(&lingering))));
                 }

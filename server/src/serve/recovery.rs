@@ -1,9 +1,10 @@
-//! How a node comes by its records when it starts: those on disk if they are whole; else new ones, filled by the other
-//! nodes or with what can be read of the damaged ones.
+//! Opens a node's records at start-up. If they are damaged, it creates new ones, which are bootstrapped from other
+//! nodes or rebuilt from the readable records.
 //!
-//! What another member says it holds comes from there: a record that is missing under a clock that knows of it would be
-//! taken for removed, there as well. Only partitions that nobody else holds are mended record by record. Either way the
-//! node goes on under a new incarnation, and the damaged records stay, under another name.
+//! A partition that another member holds is bootstrapped from there. Keeping it would be unsafe: a record that is
+//! missing under a clock that covers it looks removed, and the removal would spread. Only partitions that no other node
+//! holds are repaired record by record. Either way the node continues under a new incarnation, and the damaged records
+//! are kept under another name.
 
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;
@@ -20,23 +21,23 @@ use crate::storage::engine::{self, EVERYTHING, Engine, EngineError, EngineKind, 
 use crate::storage::identity::{self, DECISIONS, IDENTITY, Identity, MEMBERS};
 use crate::storage::node_file::{NodeFile, NodeMetadata};
 
-/// How many keys are named that have lost something.
+/// The maximum number of damaged keys named in the log.
 const NAMED_KEYS: usize = 20;
 
-/// A node's records, ready.
+/// A node's opened records.
 pub(crate) struct Opened {
     pub(crate) identity: Identity,
     pub(crate) members: Option<Members>,
     pub(crate) decisions: Decisions,
     pub(crate) records: Arc<dyn Engine>,
-    /// If there is a directory for it.
+    /// `None` for an in-memory node.
     pub(crate) node_file: Option<NodeFile>,
-    /// Were they damaged, so that others have to fill some?
+    /// Whether some partitions must be bootstrapped from other nodes after damage.
     pub(crate) is_refilled: bool,
 }
 
-/// Opens the records of a data directory, and puts this run's incarnation on disk before anything else; or records in
-/// memory, of a node nobody has met yet.
+/// Opens the records of a data directory, and saves the new incarnation before anything else. An in-memory node gets
+/// empty records and a new id.
 pub(crate) fn open(options: &ServeOptions) -> Result<Opened, Error> {
     if options.is_in_memory() {
         let records = engine::open(EngineKind::Memory, &options.data)?;
@@ -48,7 +49,7 @@ pub(crate) fn open(options: &ServeOptions) -> Result<Opened, Error> {
         Err(Error::DamagedData { why, .. }) => (None, Some(why)),
         Err(why) => return Err(why),
     };
-    // A node that has served had records: new ones must not be taken for them.
+    // A node that has served had records: do not silently replace them with empty ones.
     let has_served = unreadable.is_some() || plate.as_ref().is_some_and(|plate| plate.members.is_some());
     let gone = || Error::DamagedData { path: options.data.clone(), why: "the records are gone".to_owned() };
     let opened = if has_served && !engine::is_there(options.engine, &options.data) {
@@ -73,7 +74,7 @@ pub(crate) fn open(options: &ServeOptions) -> Result<Opened, Error> {
         (Err(Error::DamagedData { path, why }), None, Some(name)) => Err(Error::Records {
             path,
             why: format!(
-                "{why}, and nobody knows which names its writes have had ({name}): move the directory away and start the node empty with --join, or restore a backup"
+                "{why}, and the node's id and incarnation are unknown ({name}): move the directory away and start the node empty with --join, or restore a backup"
             ),
         }),
         (Err(error), ..) => Err(error),
@@ -90,10 +91,10 @@ fn own_records(records: &dyn Engine) -> Result<Own, EngineError> {
     Ok((kept.map_err(EngineError::Damaged)?, members.map_err(EngineError::Damaged)?, decisions))
 }
 
-/// The first partition that no replica can be made of.
+/// Returns the first partition that cannot be loaded.
 ///
 /// # Errors
-/// If that is the system's fault: too many open files say nothing of the records.
+/// If the failure is the system's: too many open files, for example, is not damage.
 fn first_unreadable(records: &Arc<dyn Engine>) -> Result<Option<(PartitionId, replica::StoreError)>, EngineError> {
     let (view, nobody) = (Disk::reading(Arc::clone(records)), Identity::fresh());
     let nobody = Actor { node: nobody.node, incarnation: nobody.incarnation };
@@ -119,14 +120,14 @@ fn begin(
 ) -> Result<Opened, Error> {
     let last = match (kept, plate.map(|plate| plate.identity)) {
         (Some(kept), Some(named)) if kept.node != named.node => {
-            let why = format!("the records are of node {}, the directory is of {}", kept.node, named.node);
+            let why = format!("the records belong to node {}, but the directory to node {}", kept.node, named.node);
             return Err(Error::DamagedData { path: options.data.clone(), why });
         }
         (Some(kept), Some(named)) if kept.incarnation < named.incarnation => named,
         (kept, named) => kept.or(named).unwrap_or_else(Identity::fresh),
     };
     let identity = last.next();
-    // Each is written at other times than the other.
+    // The two copies are written at different times, so take the newer.
     let named = plate.and_then(|plate| plate.members.clone());
     let members = named.into_iter().chain(members).max_by_key(Members::version);
     let node_file = NodeFile::write(&options.data, NodeMetadata { identity, members: members.clone() })?;
@@ -141,7 +142,7 @@ fn recover(options: &ServeOptions, path: &Path, why: &str, plate: NodeMetadata) 
     tracing::warn!("the data in {} is damaged: {why}", path.display());
     let damaged = plate.identity.incarnation;
     let identity = plate.identity.next();
-    // Before anything else: whatever comes of this, the next attempt has another name again.
+    // Save it first, so that the next attempt gets another incarnation whatever happens.
     NodeFile::write(&options.data, NodeMetadata { identity, members: plate.members.clone() })?;
     let is_set_aside = !engine::is_refilled(options.engine, &options.data);
     let kept = partitions_to_mend(options.when_damaged, &plate, is_set_aside);
@@ -149,7 +150,7 @@ fn recover(options: &ServeOptions, path: &Path, why: &str, plate: NodeMetadata) 
     if is_any_kept && !engine::is_there(options.engine, &options.data) {
         return Err(Error::DamagedData {
             path: path.to_owned(),
-            why: format!("{why}, and nobody else holds all of them"),
+            why: format!("{why}, and other nodes do not hold all of its partitions"),
         });
     }
     let members = plate.members.map(|members| without(members, identity, &kept));
@@ -185,14 +186,14 @@ fn say(mended: &Mended, identity: Identity, is_any_kept: bool, is_refilled: bool
             let more =
                 if keys.len() > NAMED_KEYS { format!(", and {} more", keys.len() - NAMED_KEYS) } else { String::new() };
             let named: Vec<String> = keys.into_iter().take(NAMED_KEYS).collect();
-            tracing::warn!("keys that have lost something: {}{more}", named.join(", "));
+            tracing::warn!("keys that lost data: {}{more}", named.join(", "));
         }
     }
-    let filled = if is_refilled { ": the other nodes fill it again" } else { "" };
-    tracing::warn!("the node goes on as incarnation {}{filled}", identity.incarnation.0);
+    let filled = if is_refilled { ": it bootstraps from the other nodes" } else { "" };
+    tracing::warn!("the node continues as incarnation {}{filled}", identity.incarnation.0);
 }
 
-/// The user's key that a record belongs to, if it is one's.
+/// Returns the user key that a record belongs to, if any.
 fn user_key(record: &[u8]) -> Option<String> {
     let mut record = record.to_vec();
     // The record of a member or field begins as its key's does.
@@ -203,15 +204,15 @@ fn user_key(record: &[u8]) -> Option<String> {
     batch.keys().next().map(|key| key.escape_ascii().to_string())
 }
 
-/// The partitions whose records are kept, as far as they can be read. Those that an earlier start has set aside may have
-/// been put back.
+/// Returns the partitions whose readable records are kept. Records that an earlier start set aside may have been put
+/// back.
 fn partitions_to_mend(when: WhenDamaged, plate: &NodeMetadata, is_set_aside: bool) -> PartitionSet {
     let Some(members) = &plate.members else { return PartitionSet::all() };
     let me = plate.identity.node;
     let Some(own) = members.nodes.get(&me) else { return PartitionSet::all() };
     let mut kept = own.filled.clone();
     if when == WhenDamaged::Repair && is_set_aside {
-        // That start left these to others, which have them no more.
+        // That start left these to other nodes, which no longer have them.
         for partition in PartitionId::all().filter(|it| own.lost.contains(*it)) {
             kept.set(partition, Presence::In);
         }
@@ -242,7 +243,7 @@ fn without(mut members: Members, identity: Identity, kept: &PartitionSet) -> Mem
     members
 }
 
-/// The partition of a record; none for the node's own.
+/// Returns the partition of a record, or `None` for the node's own records.
 fn partition_of(key: &[u8]) -> Option<PartitionId> {
     match key {
         [b'N', ..] => None,
@@ -251,8 +252,7 @@ fn partition_of(key: &[u8]) -> Option<PartitionId> {
     }
 }
 
-/// Puts the node's own records to what was mended, and takes out partitions of which too little is left to make a
-/// replica of.
+/// Adds the node's own records to the repaired ones, and drops partitions that are too damaged to load.
 fn complete(
     records: &Arc<dyn Engine>,
     identity: Identity,
@@ -289,7 +289,7 @@ fn complete(
     records.write(&mut own.into_iter(), Sync::Disk)
 }
 
-/// Gives other names to those who have written to a partition, where only their names are lost; says whether it was so.
+/// Rebuilds a partition's actor table, if only that is lost. Returns whether it did.
 fn introduce(partition: PartitionId, identity: Identity, records: &Arc<dyn Engine>) -> Result<bool, EngineError> {
     let me = Actor { node: identity.node, incarnation: identity.incarnation };
     let names = replica::introduce_anew(partition, me, &Disk::reading(Arc::clone(records))).unwrap_or_default();
@@ -307,9 +307,9 @@ pub(super) fn log_progress(node: &Node) -> bool {
         (filling + usize::from(is_filling), serving + usize::from(!is_filling && replicas.serving.contains(&node.id)))
     });
     if filling > 0 {
-        tracing::info!("filled again: {serving} of {} partitions", serving + filling);
+        tracing::info!("bootstrapped {serving} of {} partitions", serving + filling);
     } else {
-        tracing::info!("the node is whole again: all of its {serving} partitions are filled");
+        tracing::info!("recovery is complete: all {serving} partitions are bootstrapped");
         if let Err(why) = engine::set_filled(node.options.engine(), &node.options.data) {
             tracing::warn!("{why}");
         }

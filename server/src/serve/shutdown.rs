@@ -15,8 +15,8 @@ use crate::os::signals::Signals;
 use crate::os::systemd;
 
 impl Node {
-    /// Returns when the node has been asked to end, by a signal or by SHUTDOWN, and has done so: what was under way is
-    /// answered, if that took no longer than `--drain-ms` and no second signal came, and what was answered is on disk.
+    /// Waits for a signal or `SHUTDOWN`, then shuts the node down. Commands in flight are answered, unless `--drain-ms`
+    /// passes or a second signal arrives. Every acknowledged write is on disk when this returns.
     pub fn wait_for_end(self: &Arc<Self>, (runtime, mut signals): (Runtime, Signals)) {
         runtime.block_on(async {
             tokio::select! {
@@ -31,11 +31,11 @@ impl Node {
             for worker in 0..self.workers() {
                 let (done, handed_over) = oneshot::channel();
                 self.tell(worker, ToWorker::HandOver(done));
-                // A worker ends only with the process.
+                // A worker exits only with the process.
                 let _ = handed_over.await;
             }
         });
-        // It comes behind everything that waits to be written, and is synced.
+        // This write queues behind all pending ones, and is synced.
         self.keep_members();
     }
 }
@@ -43,15 +43,15 @@ impl Node {
 /// How often the connections are counted.
 const LOOK_TIME: Duration = Duration::from_millis(5);
 
-/// How often the others are told that the node goes, while it answers what they have passed on to it.
+/// How many times the peers are told that the node is leaving, while it answers their forwarded requests.
 const GOODBYES: u32 = 5;
 
-/// Ends what the node does for others. Everything that was answered may still have to reach the disk.
+/// Stops serving clients and peers. Acknowledged writes may not be on disk yet.
 pub(crate) async fn run(node: &Arc<Node>) {
     let (began, limit) = (Instant::now(), Duration::from_millis(node.options.drain_ms));
     let open = || node.clients.count() + node.drain.pages.load(Ordering::Acquire);
     let connections = open();
-    tracing::info!(connections, limit_ms = node.options.drain_ms, "the node ends: what is under way is answered");
+    tracing::info!(connections, limit_ms = node.options.drain_ms, "shutting down: finishing the commands in flight");
     node.drain.stage.send_replace(Stage::Closing);
     while node.drain.doors.load(Ordering::Acquire) > 0 && began.elapsed() < limit {
         tokio::time::sleep(LOOK_TIME).await;
@@ -62,10 +62,10 @@ pub(crate) async fn run(node: &Arc<Node>) {
     }
     let (left, took_ms) = (open(), began.elapsed().as_millis() as u64);
     if left > 0 {
-        tracing::warn!(connections = left, took_ms, "not everybody was answered within --drain-ms");
+        tracing::warn!(connections = left, took_ms, "some connections did not finish within --drain-ms");
     }
     node.drain.stage.send_replace(Stage::Leaving);
-    // More than once: who is busy may not heed a single word of it.
+    // Repeat it: a busy peer may miss a single notice.
     for _ in 0..GOODBYES {
         if say_goodbye(node) {
             return;
@@ -74,7 +74,7 @@ pub(crate) async fn run(node: &Arc<Node>) {
     }
 }
 
-/// Tells the others that nobody is heard here any more; says whether there are none.
+/// Tells the peers that this node no longer hears them. Returns whether it is alone.
 fn say_goodbye(node: &Arc<Node>) -> bool {
     let mut is_alone = true;
     node.with_cluster(|cluster, _, out| {

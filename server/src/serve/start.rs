@@ -1,4 +1,4 @@
-//! How a node starts: it takes its ports, opens its records, finds out who it is in which cluster, and starts its threads.
+//! Node start-up: binds the ports, opens the records, establishes identity and membership, and starts the threads.
 
 use std::net::{SocketAddr, TcpListener};
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64};
@@ -58,16 +58,16 @@ use crate::telemetry::stats::Stats;
 
 /// The distance of the peer port from the client port.
 const PEER_PORT_OFFSET: u16 = 10_000;
-/// So many connections may wait to be taken at each port; the system has a limit of its own.
+/// The listen backlog of each port. The system has its own limit.
 const WAITING_CONNECTIONS: i32 = 1_024;
-/// With less room on its disk a node says so when it starts.
+/// A node warns at start-up if its disk has less free space.
 const LITTLE_ROOM_BYTES: u64 = 512 * 1024 * 1024;
 
 impl Acl {
-    /// As the flags say: the user `default` with `--requirepass`, if there is one, and what `--aclfile` has.
+    /// Creates the users from the flags: `default`, with `--requirepass` if given, and those in `--aclfile`.
     ///
     /// # Errors
-    /// [`Error::Acl`] with the line of the file; [`Error::Setting`] if it lets everybody in though a password is given.
+    /// [`Error::Acl`] with the invalid line; [`Error::Setting`] if the file needs no password although one is given.
     pub fn new(options: &ServeOptions) -> Result<Self, Error> {
         dispatch::install();
         Self::open(options)
@@ -75,16 +75,16 @@ impl Acl {
 }
 
 impl Node {
-    /// Starts a node and returns when it takes connections.
+    /// Starts a node and returns once it accepts connections.
     ///
     /// # Errors
-    /// [`Error`] says what is in the way.
+    /// An [`Error`] that says why the node cannot start.
     pub fn start(options: ServeOptions) -> Result<Running, Error> {
         Self::start_with(options, Arc::new(NoProcedures))
     }
 
-    /// The same, with procedures of one's own for [`Node::call`] and [`Node::sweep`]. Every node of the cluster must
-    /// know them.
+    /// Starts a node with an application's procedures, for [`Node::call`] and [`Node::sweep`]. Every node of the
+    /// cluster must have them.
     ///
     /// # Errors
     /// As [`Node::start`].
@@ -112,7 +112,10 @@ impl Node {
         }
         if let Some(free_bytes) = options.free_bytes().filter(|free| *free < LITTLE_ROOM_BYTES) {
             let data = options.data.display();
-            tracing::warn!(free_bytes, "{data} is nearly full: the node ends at a write that has no room; make some");
+            tracing::warn!(
+                free_bytes,
+                "{data} is nearly full: the node exits if a write does not fit; free some space"
+            );
         }
 
         let name = name.unwrap_or_else(|| peer_address.to_string());
@@ -122,7 +125,7 @@ impl Node {
             members
         };
         if let Some(node_file) = node_file.as_ref().filter(|_| options.alone) {
-            // Before the records: of two lists the later one counts at the next start.
+            // Written before the records: at the next start, the newer of the two lists wins.
             let kept = node_file.change(|plate| plate.members.clone_from(&members));
             kept.map_err(|why| Error::Directory(options.data.clone(), why))?;
         }
@@ -139,14 +142,14 @@ impl Node {
         let lost = own.filter(|_| !joins_afresh).map_or_else(PartitionSet::none, |own| own.lost.clone());
         let member =
             Member { version, lost, ..Member::starting(name, peer_address, advertised, identity.incarnation, filled) };
-        // What a node decided while it was alone is nothing to those it joins.
+        // A joining node discards the metadata that it had while alone.
         let members = members.map(|kept| if joins_afresh { Members::new(kept.replicas, kept.nodes) } else { kept });
         let mut decisions = if joins_afresh { Decisions::default() } else { decisions };
         let had_one_slot = node_file.as_ref().is_some_and(NodeFile::has_one_slot);
         let has_one_slot = had_one_slot && !joins_afresh;
         if options.join.is_none() && members.as_ref().is_none_or(|members| members.nodes.len() < 2) {
             let by = Actor { node: identity.node, incarnation: identity.incarnation };
-            // Only before there is anything: keys that stand somewhere are not moved.
+            // Only at the first start: existing keys are never moved.
             if has_one_slot || options.one_slot && members.is_none() && decisions.is_empty() {
                 slots::decide_one(&mut decisions, by);
             }
@@ -213,7 +216,7 @@ impl Node {
             _lock: lock,
         });
         node.with_cluster(|cluster, _, out| cluster.start(out));
-        // What a node begins with is no change that would be written.
+        // The initial state is not a change, so nothing else would write it.
         node.keep_members();
         node.keep_decisions();
         tasks::start_threads(&node, is_refilled)?;
@@ -221,7 +224,7 @@ impl Node {
         let secret_pages = secret_pages.map(|listener| Listener { listener, by_tls: true });
         let opens = http::start(&node, plain_pages.into_iter().chain(secret_pages).collect())?;
         start_threads(&node, outlets, Network { clients, secret, peers, wanted, peer_address, moved_from })?;
-        // Nobody hears it where no HTTP is spoken.
+        // There is no receiver if HTTP is off.
         let _ = opens.send(());
         Ok(Running { node, client_address })
     }
@@ -232,8 +235,8 @@ fn default_workers() -> u16 {
     u16::try_from(cores / 2).unwrap_or(1).max(1)
 }
 
-/// Takes a port, and lets nobody in yet: while the records are opened clients are to turn to other nodes, not to wait. One
-/// that another node serves already is refused here; of two that start at once, one is refused when it opens its doors.
+/// Binds a port without listening, so that clients try other nodes instead of waiting while the records are opened. A
+/// port that is being served fails here; of two nodes that start at once, one fails when it starts to listen.
 fn bind(address: SocketAddr) -> Result<TcpListener, Error> {
     let bound = || {
         let socket = Socket::new(Domain::for_address(address), Type::STREAM, None)?;
@@ -268,10 +271,10 @@ struct Opened {
     is_refilled: bool,
 }
 
-/// Opens the disk, with this run's incarnation on it; or memory in its place.
+/// Opens the disk, or its in-memory substitute, with the new incarnation saved.
 fn open(options: &ServeOptions, inboxes: &[UnboundedSender<ToWorker>]) -> Result<Opened, Error> {
     let recovery::Opened { identity, members, decisions, records, node_file, is_refilled } = recovery::open(options)?;
-    // Only who joins others wants to know.
+    // Needed only when joining.
     let has_keys = options.join.is_some()
         && disk::has_keys(records.as_ref()).map_err(|why| Error::of_records(&options.data, why))?;
     let inboxes = inboxes.to_vec();
@@ -280,7 +283,7 @@ fn open(options: &ServeOptions, inboxes: &[UnboundedSender<ToWorker>]) -> Result
             let _ = inbox.send(ToWorker::Disk(progress));
         }
     });
-    // Nobody waits for what is never on disk.
+    // An in-memory node has no disk to wait for.
     let durability = if options.is_in_memory() { Durability::None } else { options.durability };
     let disk = Disk::start(records, durability, on_progress)?;
     Ok(Opened { identity, members, decisions, disk, has_keys, node_file, is_refilled })
@@ -321,7 +324,7 @@ fn start_threads(node: &Arc<Node>, outlets: Vec<UnboundedReceiver<ToWorker>>, ne
     Ok(())
 }
 
-/// Where clients and other nodes are told to reach this one.
+/// Returns the addresses advertised to clients and to other nodes.
 pub(crate) fn advertised(
     options: &ServeOptions,
     clients: SocketAddr,
@@ -337,7 +340,7 @@ pub(crate) fn advertised(
         (None, Some(_)) => SocketAddr::new(for_clients.ip(), peers.port()),
         (None, None) => peers,
     };
-    // Clients that are told no address take the one by which they have come.
+    // A wildcard is fine for clients: they use the address that they connected to.
     if options.join.is_some() && for_peers.ip().is_unspecified() {
         return Err(Error::NowhereToReach(for_peers));
     }

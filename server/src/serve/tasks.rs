@@ -52,8 +52,8 @@ pub(super) fn start_on_worker(node: &Arc<Node>) {
     tasks.into_iter().for_each(|task| drop(tokio::task::spawn_local(repeat(task, Arc::clone(node)))));
 }
 
-/// Starts the tasks that block on files, each on a thread of its own. `is_refilled`: other nodes bootstrap this one after
-/// a recovery.
+/// Starts the tasks that block on files, each on its own thread. `is_refilled`: other nodes bootstrap this one after a
+/// recovery.
 pub(super) fn start_threads(node: &Arc<Node>, is_refilled: bool) -> Result<(), Error> {
     let mut tasks: Vec<Box<dyn Task>> = vec![Box::new(FileScrub)];
     if !node.options.is_in_memory() {

@@ -1,9 +1,8 @@
-//! The disk of a node (or the memory that stands in its place): one [`Engine`], written by one thread that makes one
-//! batch, and one sync, of everything that has come in while it was busy (group commit).
+//! A node's disk, or its in-memory substitute: the handle to one [`Engine`] and to the thread that writes it.
 //!
-//! A worker sees its own writes at once: they stand in layers above the database until they are in it. A cache of
-//! small records beside them saves most look-ups in the database; what is staged goes through it, so that it is never
-//! behind.
+//! The thread (`writer`) combines everything that arrived while it was busy into one batch and one sync (group commit).
+//! Each worker reads through a [`DiskView`], which shows its own writes at once, layered above the database until they
+//! are in it. A write-through cache of small records saves most database lookups.
 
 pub(crate) mod view;
 mod writer;
@@ -23,32 +22,32 @@ use crate::telemetry::latency::Histogram;
 
 pub use view::{DiskView, Piece};
 
-/// How the process ends when the disk fails: EX_IOERR of sysexits.h.
+/// The exit code when the disk fails: `EX_IOERR` of sysexits.h.
 const EXIT_DISK: i32 = 74;
 
 type Edits = BTreeMap<Vec<u8>, Option<Vec<u8>>>;
 
-/// When a write is answered.
+/// The point at which a write is acknowledged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum Durability {
-    /// After its batch is on disk.
+    /// Reply after the write is synced to disk.
     Always,
-    /// At once; the disk is synced every second.
+    /// Reply at once, and sync the disk every second.
     Interval,
-    /// At once; the operating system writes when it likes.
+    /// Reply at once, and leave syncing to the operating system.
     None,
 }
 
-/// What the disk tells a worker.
+/// A progress report from the disk thread to a worker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Progress {
     /// Everything up to this batch can be read from the database.
     Readable(BatchSeq),
-    /// Everything up to this batch is as durable as was asked for, and can be read there.
+    /// Everything up to this batch is readable, and as durable as configured.
     Flushed(BatchSeq),
 }
 
-/// Called by the disk thread: which worker, and what is new.
+/// The disk thread's callback, given a worker's index and its progress.
 pub type OnProgress = Box<dyn Fn(usize, Progress) + Send>;
 
 enum Job {
@@ -56,16 +55,16 @@ enum Job {
     Record { key: Vec<u8>, value: Vec<u8>, done: Option<Sender<()>> },
 }
 
-/// Where a node's records are.
+/// A handle to a node's records and to the thread that writes them.
 #[derive(Clone)]
 pub struct Disk {
     records: Arc<dyn Engine>,
     jobs: Sender<Job>,
-    /// How long a batch takes that is synced, and a sync by itself.
+    /// The latency of synced batches and of separate syncs.
     pub syncs: Arc<Histogram>,
 }
 
-/// Are there keys of users?
+/// Returns whether the records contain any user key.
 pub(crate) fn has_keys(records: &dyn Engine) -> Result<bool, EngineError> {
     let mut has_keys = false;
     records.scan((Bound::Included(b"K"), Bound::Excluded(b"L")), &mut |_, _| {
@@ -79,7 +78,7 @@ impl Disk {
     /// Starts the thread that writes.
     ///
     /// # Errors
-    /// [`Error::Thread`] if there is no thread to be had.
+    /// [`Error::Thread`] if the thread cannot be started.
     pub fn start(records: Arc<dyn Engine>, durability: Durability, on_progress: OnProgress) -> Result<Self, Error> {
         let (jobs, queue) = channel();
         let (syncs, unsynced) = (Arc::<Histogram>::default(), BTreeMap::new());
@@ -109,7 +108,7 @@ impl Disk {
         let _ = wait.recv();
     }
 
-    /// Has it met damage that is mended at the next start?
+    /// Returns whether damage was found, which the next start repairs.
     pub(crate) fn has_met_damage(&self) -> bool {
         self.records.has_met_damage()
     }
@@ -120,18 +119,19 @@ impl Disk {
     }
 
     fn send(&self, job: Job) {
-        // The writer ends only with the process.
+        // The writer exits only with the process.
         let _ = self.jobs.send(job);
     }
 }
 
-/// After a failed write or sync nobody knows what is on disk. The next start finds out, under a new incarnation.
+/// Exits the process. After a failed write or sync the disk's state is unknown; the next start checks it, under a new
+/// incarnation.
 pub(crate) fn stop(why: &EngineError) -> ! {
     match why {
-        EngineError::Full(_) => tracing::error!(
-            "{why}: the node ends before anything is promised that the disk does not hold; make space and start it again"
-        ),
-        _ => tracing::error!("the disk failed, stopping before anything is promised that it does not hold: {why}"),
+        EngineError::Full(_) => {
+            tracing::error!("{why}: exiting so that no unstored write is acknowledged; make space and start it again")
+        }
+        _ => tracing::error!("the disk failed, exiting so that no unstored write is acknowledged: {why}"),
     }
     std::process::exit(EXIT_DISK)
 }

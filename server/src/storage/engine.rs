@@ -1,15 +1,14 @@
-//! What keeps a node's records: an ordered map of byte strings, with atomic batches. One of several engines, chosen
-//! when the directory is made; or one that keeps them in memory alone, and has no directory.
+//! Storage engines: ordered maps of byte strings with atomic batches. The engine is chosen when the data directory is
+//! created; the in-memory engine needs no directory.
 //!
-//! What an engine promises, and the suite in `tests/engines` holds each to: a batch is there as a whole or not at all;
-//! what was written with [`Sync::Disk`] survives the power going; damage is [`EngineError::Damaged`], never another
-//! value or an absent record.
+//! The test suite holds every engine to three guarantees. A batch is stored whole or not at all. A write with
+//! [`Sync::Disk`] survives a power loss. Damage is reported as [`EngineError::Damaged`], never as a wrong value or a
+//! missing record.
 //!
-//! No engine on disk keeps the last promise alone. So each stands behind `Checked`: every record is under a checksum of
-//! its key and value (`envelope`), every batch has a number that is written with it (`note`), and a file beside the
-//! engine's own says how far the numbers have come (`ledger`). What was lost at the end of a journal is missed at the
-//! next opening by that. What each engine leaves open beyond is looked at when it is opened: of fjall the journals and
-//! manifests, of redb every page.
+//! No disk engine keeps the last guarantee by itself, so `Checked` wraps each one. Every record has a checksum of its
+//! key and value (`envelope`), every batch stores its number (`batch_number`), and a file beside the engine's own holds
+//! the highest number (`high_water`). The next open thus detects a lost journal tail. It also checks what each engine
+//! does not: fjall's journals and manifests, and every page of redb.
 
 mod batch_number;
 mod checked;
@@ -39,24 +38,24 @@ use crate::storage::engine::long_keys::LongKeys;
 pub use repair::{Complete, Mended, Wanted, mend};
 pub use salvage::Loss;
 
-/// Which engine keeps the records.
+/// The storage engine that holds the records.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
 pub enum EngineKind {
     /// A log-structured merge tree: fast writes.
     #[default]
     Fjall,
-    /// A copy-on-write B+ tree in one file, read through at every start: `--durability none` syncs every second all the
-    /// same.
+    /// A copy-on-write B+ tree in one file, fully read at every start. Syncs every second even with `--durability
+    /// none`.
     Redb,
-    /// Memory: what a node holds is gone when it stops.
+    /// Memory only: the node's data is lost when it stops.
     Memory,
 }
 
-/// Those that keep records on disk.
+/// The engines that store records on disk.
 const ON_DISK: [EngineKind; 2] = [EngineKind::Fjall, EngineKind::Redb];
 
 impl EngineKind {
-    /// Where its records are below the data directory, if it has any there.
+    /// Returns its folder in the data directory, if it has one.
     fn folder(self) -> Option<&'static str> {
         match self {
             EngineKind::Fjall => Some("records"),
@@ -65,7 +64,7 @@ impl EngineKind {
         }
     }
 
-    /// As people call it.
+    /// Returns its name in flags and messages.
     pub(crate) fn name(self) -> &'static str {
         match self {
             EngineKind::Fjall => "fjall",
@@ -83,18 +82,18 @@ impl EngineKind {
     }
 }
 
-/// Why an engine did not do what it was asked.
+/// The error of a storage operation.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum EngineError {
-    /// What is on disk is not what was written.
+    /// The data on disk differs from what was written.
     Damaged(String),
     /// There is no space left.
     Full(String),
-    /// It failed otherwise.
+    /// Any other failure.
     Failed(String),
 }
 
-/// Does it say nothing of what is in the file: no permission, or too many open files?
+/// Returns whether an error is unrelated to the file's contents, such as a denied permission or too many open files.
 fn is_of_the_system(why: &std::io::Error) -> bool {
     use std::io::ErrorKind::{InvalidData, NotFound, UnexpectedEof};
     !matches!(why.kind(), InvalidData | NotFound | UnexpectedEof) && !unreadable::is_unreadable(why)
@@ -130,31 +129,31 @@ impl From<std::io::Error> for EngineError {
     }
 }
 
-/// What a written batch waits for.
+/// The durability of a written batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Sync {
-    /// The disk.
+    /// Sync before returning.
     Disk,
-    /// Nothing: [`Engine::sync`] follows sometime.
+    /// Do not sync; a later [`Engine::sync`] does.
     Later,
 }
 
-/// Called with records in order.
+/// A callback that visits records in order.
 pub type VisitRecord<'a> = dyn FnMut(&[u8], &[u8]) -> ControlFlow<()> + 'a;
 
 /// Records to put, or to remove where there is no value; each key once.
 pub type Edits<'a> = dyn Iterator<Item = (&'a [u8], Option<&'a [u8]>)> + 'a;
 
-/// Called with how many bytes were read since the last call; it waits, if reading is to be slower.
+/// A callback given the bytes read since its last call. It may sleep to slow the reader down.
 pub type Pace<'a> = dyn FnMut(usize) + 'a;
 
-/// From one key to another.
+/// A range of keys.
 pub type KeyRange<'a> = (Bound<&'a [u8]>, Bound<&'a [u8]>);
 
 /// Every key.
 pub const EVERYTHING: KeyRange<'_> = (Bound::Unbounded, Bound::Unbounded);
 
-/// Is a panic in this thread borne just now, as damaged records are read for what is left of them? Any other ends the
+/// Returns whether this thread is catching panics while it salvages damaged records. Any other panic aborts the
 /// process: see `main`.
 #[must_use]
 pub fn bears_panic() -> bool {
@@ -163,53 +162,53 @@ pub fn bears_panic() -> bool {
 
 /// An ordered map of byte strings.
 pub trait Engine: Send + std::marker::Sync {
-    /// The record under `key`.
+    /// Returns the record under `key`.
     ///
     /// # Errors
     /// If it cannot be read; never `None` for a record that should be there.
     fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, EngineError>;
 
-    /// Visits the records of a range, ascending, until `visit` breaks. Nothing beyond the range is looked at: there may
-    /// be any number of records there that were removed. All that was written before is seen, and of what is written
-    /// meanwhile any record or none. `visit` asks the engine nothing.
+    /// Visits the records of a range in ascending order, until `visit` breaks. It reads nothing beyond the range, where
+    /// there may be any number of tombstones. It sees all earlier writes, and any subset of concurrent ones. `visit`
+    /// must not call the engine.
     ///
     /// # Errors
     /// As [`Engine::get`].
     fn scan(&self, range: KeyRange<'_>, visit: &mut VisitRecord<'_>) -> Result<(), EngineError>;
 
-    /// The same, descending.
+    /// Like [`Engine::scan`], in descending order.
     ///
     /// # Errors
     /// As [`Engine::get`].
     fn scan_back(&self, range: KeyRange<'_>, visit: &mut VisitRecord<'_>) -> Result<(), EngineError>;
 
-    /// Writes a batch: all of it or nothing. Visible when it returns.
+    /// Writes a batch atomically. It is visible when this returns.
     ///
     /// # Errors
-    /// If it could not be written; nobody knows then what is on disk.
+    /// If it could not be written. The state on disk is then unknown.
     fn write(&self, edits: &mut Edits<'_>, sync: Sync) -> Result<(), EngineError>;
 
-    /// Everything that was written is on disk when this returns.
+    /// Syncs everything written so far to disk.
     ///
     /// # Errors
     /// As [`Engine::write`].
     fn sync(&self) -> Result<(), EngineError>;
 
-    /// Must it be synced every so often even if nobody asks for it, because what is not synced ends with the process?
+    /// Returns whether it needs periodic syncs in every mode, because unsynced writes are lost with the process.
     fn wants_syncs(&self) -> bool;
 
-    /// The least number its journal can give to the next batch; it only grows. 0 if it has none.
+    /// Returns a lower bound, which only grows, for the next batch's journal sequence number; 0 without a journal.
     fn next_place(&self) -> u64 {
         0
     }
 
-    /// How many records it says it has, if it counts them.
+    /// Returns the number of records, if the engine counts them.
     fn count(&self) -> Option<u64> {
         None
     }
 
-    /// Reads from its files what no look at a record reads there while it is open, as it has that in memory too: the next
-    /// opening depends on it. Others may write meanwhile, also while `pace` waits.
+    /// Verifies the parts of its files that the next open needs, but that lookups skip because they are also in memory.
+    /// Writes may continue meanwhile, including while `pace` sleeps.
     ///
     /// # Errors
     /// [`EngineError::Damaged`] if it is not what was written.
@@ -217,17 +216,17 @@ pub trait Engine: Send + std::marker::Sync {
         Ok(())
     }
 
-    /// Has it met damage that is mended when it is opened next?
+    /// Returns whether damage was found, which the next open repairs.
     fn has_met_damage(&self) -> bool {
         false
     }
 }
 
-/// Opens, or makes, the records below `directory`; those in memory begin empty, wherever it is.
+/// Opens or creates the records in `directory`. The in-memory engine always starts empty.
 ///
 /// # Errors
-/// [`Error::DamagedData`] if what is there cannot be read, or is not all that was written; [`Error::OtherEngine`] and
-/// [`Error::OtherVersion`] if something else has made it.
+/// [`Error::DamagedData`] if the records are unreadable or incomplete; [`Error::OtherEngine`] or
+/// [`Error::OtherVersion`] if another engine or release created them.
 pub fn open(kind: EngineKind, directory: &Path) -> Result<Arc<dyn Engine>, Error> {
     let Some(path) = kind.path(directory) else { return Ok(Arc::new(memory::Memory::default())) };
     if let Some(other) = ON_DISK.into_iter().find(|other| *other != kind && other.has_records(directory)) {
@@ -243,8 +242,7 @@ pub fn open(kind: EngineKind, directory: &Path) -> Result<Arc<dyn Engine>, Error
     opened.map(|engine| LongKeys::over(Arc::new(engine))).map_err(|error| Error::of_records(&path, error))
 }
 
-/// Makes empty records. Under their name only when they are whole: a process that is killed meanwhile leaves nothing that
-/// looks like records.
+/// Creates empty records under a temporary name and renames them, so that a crash leaves no partial store.
 fn make(kind: EngineKind, directory: &Path, path: &Path) -> Result<(), Error> {
     let draft = beside(path, ".new");
     let io_failed = |why| Error::Directory(path.to_owned(), why);
@@ -256,21 +254,22 @@ fn make(kind: EngineKind, directory: &Path, path: &Path) -> Result<(), Error> {
     std::fs::rename(&draft, path).and_then(|()| std::fs::File::open(directory)?.sync_all()).map_err(io_failed)
 }
 
-/// Are there any records? What they are like is another question.
+/// Returns whether any records exist, in whatever state.
 pub(crate) fn is_there(kind: EngineKind, directory: &Path) -> bool {
     let is_mended = kind.path(directory).is_some_and(|path| beside(&path, ".mended").exists());
     is_mended || ON_DISK.into_iter().any(|kind| kind.has_records(directory))
 }
 
-/// The name of an empty file beside records that other nodes are filling.
+/// An empty marker file beside records that are being bootstrapped after damage.
 const REFILLED: &str = "refilled";
 
-/// Are other nodes filling these records, after earlier ones were set aside? What is missing there is missing nowhere else.
+/// Returns whether these records are being bootstrapped, after damaged ones were set aside. What they lack is not lost
+/// elsewhere.
 pub(crate) fn is_refilled(kind: EngineKind, directory: &Path) -> bool {
     kind.path(directory).is_some_and(|path| path.join(REFILLED).exists())
 }
 
-/// Notes that others have filled them.
+/// Records that the bootstrap is complete.
 ///
 /// # Errors
 /// [`Error::Directory`] if that cannot be written.
@@ -292,10 +291,7 @@ fn open_checked(kind: EngineKind, path: &Path, ledger: HighWater) -> Result<Chec
     }
     let engine = Checked::open(open_raw(kind, path)?, ledger, path)?;
     if entry.is_suspect {
-        tracing::warn!(
-            "a damaged record was met when the records in {} were last in use: all are read",
-            path.display()
-        );
+        tracing::warn!("a damaged record was found when {} was last in use: verifying all records", path.display());
         engine.read_all()?;
     }
     Ok(engine)
@@ -305,7 +301,7 @@ fn gone() -> EngineError {
     EngineError::Damaged("the records are gone".to_owned())
 }
 
-/// The engine alone, behind nothing.
+/// Opens the engine without the checking wrappers.
 fn open_raw(kind: EngineKind, path: &Path) -> Result<Box<dyn Engine>, EngineError> {
     Ok(match kind {
         EngineKind::Fjall => Box::new(fjall::Fjall::open(path)?),
@@ -314,16 +310,16 @@ fn open_raw(kind: EngineKind, path: &Path) -> Result<Box<dyn Engine>, EngineErro
     })
 }
 
-/// Is there really no space left below here? Engines do not always say why they failed.
+/// Probes whether the disk is full, because engines do not always report the cause of a failure.
 fn is_full(path: &Path) -> Option<EngineError> {
     let probe = path.join("space");
     let written = std::fs::write(&probe, vec![0x5a; 256 * 1024]);
-    // It is there only to be tried.
+    // The file is only a probe.
     let _ = std::fs::remove_file(&probe);
     written.err().map(EngineError::from).filter(|error| matches!(error, EngineError::Full(_)))
 }
 
-/// The folder beside the records that has this ending.
+/// Returns the path of the records with this suffix added.
 fn beside(path: &Path, ending: &str) -> PathBuf {
     let mut name = path.file_name().unwrap_or_default().to_owned();
     name.push(ending);
@@ -331,7 +327,7 @@ fn beside(path: &Path, ending: &str) -> PathBuf {
 }
 
 impl Error {
-    /// What an engine said of the records there.
+    /// Converts an engine's error about the records at `path`.
     pub(crate) fn of_records(path: &Path, error: EngineError) -> Self {
         let path = path.to_owned();
         match error {

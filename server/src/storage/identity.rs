@@ -1,7 +1,7 @@
-//! Who this node is: its id for as long as the data directory lives, and a new incarnation at every start.
+//! A node's identity: an id that lasts as long as the data directory, and a new incarnation at every start.
 //!
-//! The incarnation is on disk before the first write. It never repeats: it is greater than the one before, and at
-//! least the seconds since 2026, so that a directory restored from a copy does not mint under a name already used.
+//! The incarnation is on disk before the first write. It never repeats: it is greater than the previous one, and at
+//! least the seconds since 2026, so that a restored copy of a directory does not mint under a used incarnation.
 
 use std::fs::{File, TryLockError};
 use std::path::Path;
@@ -12,29 +12,29 @@ use serde::{Deserialize, Serialize};
 
 use crate::error::Error;
 
-/// The record of the node's own, beside those of the partitions.
+/// The keys of the node's own records.
 pub(crate) const IDENTITY: &[u8] = b"N/identity";
 pub(crate) const MEMBERS: &[u8] = b"N/members";
 pub(crate) const DECISIONS: &[u8] = b"N/decisions";
 const VERSION: u8 = 3;
 
-/// What a node is called by others.
+/// A node's id and incarnation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Identity {
-    /// The node.
+    /// The node's id.
     pub node: NodeId,
-    /// The last incarnation it has taken.
+    /// Its latest incarnation.
     pub incarnation: Incarnation,
 }
 
 impl Identity {
-    /// A node that was never there before.
+    /// Creates the identity of a new node.
     #[must_use]
     pub fn fresh() -> Self {
         Self { node: NodeId(uuid::Uuid::new_v4()), incarnation: Incarnation(0) }
     }
 
-    /// The same node in its next incarnation.
+    /// Returns this identity with its next incarnation.
     #[must_use]
     pub fn next(self) -> Self {
         let seconds = SystemTime::now()
@@ -47,7 +47,7 @@ impl Identity {
     }
 }
 
-/// Takes the data directory for this process.
+/// Locks the data directory for this process.
 ///
 /// # Errors
 /// [`Error::DirectoryInUse`] if another process has it, [`Error::Directory`] if it cannot be made.
@@ -62,22 +62,22 @@ pub fn lock(directory: &Path) -> Result<File, Error> {
     }
 }
 
-/// The bytes of a record of the node's own.
+/// Encodes one of the node's own records.
 pub(crate) fn encode<T: Serialize>(value: &T) -> Vec<u8> {
     postcard::to_extend(value, vec![VERSION]).unwrap_or_default()
 }
 
-/// A record of the node's own from its bytes.
+/// Decodes one of the node's own records.
 pub(crate) fn decode<T: serde::de::DeserializeOwned>(bytes: &[u8]) -> Result<T, String> {
     match bytes.split_first() {
         Some((&VERSION, rest)) => {
-            postcard::from_bytes(rest).map_err(|why| format!("the node's record does not decode: {why}"))
+            postcard::from_bytes(rest).map_err(|why| format!("cannot decode the node's record: {why}"))
         }
-        _ => Err("the node's record is of another version".to_owned()),
+        _ => Err("the node's record has an unknown format version".to_owned()),
     }
 }
 
-/// The member list as it was kept.
+/// Decodes the stored member list.
 pub(crate) fn kept_members(bytes: Option<&[u8]>) -> Result<Option<Members>, String> {
     bytes.map(decode).transpose()
 }

@@ -1,10 +1,10 @@
-//! Who a node is and whom it knows, in a file of its own outside the records: so that a node whose records cannot be
-//! read knows under which names it must not write again, and who has what it held.
+//! The node file: a node's identity and member list, stored outside the engine. If the records are unreadable, it tells
+//! the node which incarnations it has used, and which nodes hold its partitions.
 //!
 //! ```text
 //! file `node`: version:1 NodeMetadata (postcard) crc32:4      big-endian; replaced as a whole
 //! ```
-//! The incarnation in it is synced before the first event of that incarnation. The members in it may be a second old.
+//! The incarnation is synced before its first event. The member list may be a second old.
 
 use std::fs::File;
 use std::io::{self, Write as _};
@@ -21,23 +21,23 @@ use crate::storage::identity::{self, Identity};
 /// The file that says that all keys are in one slot.
 const ONE_SLOT: &str = "one-slot";
 
-/// What it says.
+/// The contents of the node file.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeMetadata {
-    /// The node.
+    /// The node's id and incarnation.
     pub identity: Identity,
     /// The members it knows.
     pub members: Option<Members>,
 }
 
-/// The file.
+/// The node file of a data directory.
 pub struct NodeFile {
     directory: PathBuf,
     plate: Mutex<NodeMetadata>,
 }
 
 impl NodeFile {
-    /// What the file in a data directory says; nothing if there is none.
+    /// Reads the file in a data directory. Returns `None` if there is none.
     ///
     /// # Errors
     /// [`Error::DamagedData`] if it does not match its checksum.
@@ -56,7 +56,7 @@ impl NodeFile {
         identity::decode(plate).map(Some).map_err(|why| damaged(&why))
     }
 
-    /// Writes it for a node that starts.
+    /// Writes the file for a starting node.
     ///
     /// # Errors
     /// If it cannot be written.
@@ -66,7 +66,7 @@ impl NodeFile {
         Ok(node_file)
     }
 
-    /// Changes it; returns when that is on disk.
+    /// Changes the file and waits until it is on disk.
     ///
     /// # Errors
     /// If it cannot be written.
@@ -77,8 +77,8 @@ impl NodeFile {
         if *plate == before { Ok(()) } else { self.put(plate) }
     }
 
-    /// In which run the node joined, if it has been reached at one address ever since; else 0. A file `joined` says so,
-    /// which is written anew when the node `joins` or moves.
+    /// Returns the incarnation in which the node joined, or 0 if its address has changed since. The file `joined` holds
+    /// this, and is rewritten when the node `joins` or `moves`.
     ///
     /// # Errors
     /// If it cannot be written or read.
@@ -92,17 +92,17 @@ impl NodeFile {
             };
             self.replace("joined", run.to_string().as_bytes())?;
         }
-        // One that is not whole says nothing.
+        // A missing or damaged file counts as 0.
         Ok(Incarnation(std::fs::read_to_string(path).ok().and_then(|run| run.parse().ok()).unwrap_or(0)))
     }
 
-    /// Are all keys in one slot? A file says so, for as long as the node belongs to the same cluster: whoever did not know
-    /// it for a moment would not find them.
+    /// Returns whether all keys are in one slot. A marker file records this while the node stays in its cluster,
+    /// because a node that lost the setting even briefly would not find its keys.
     pub fn has_one_slot(&self) -> bool {
         self.directory.join(ONE_SLOT).exists()
     }
 
-    /// Forgets that they were: the node joins another cluster.
+    /// Removes the one-slot marker, when the node joins another cluster.
     ///
     /// # Errors
     /// If the file cannot be removed.
@@ -110,7 +110,7 @@ impl NodeFile {
         if self.has_one_slot() { std::fs::remove_file(self.directory.join(ONE_SLOT)) } else { Ok(()) }
     }
 
-    /// Keeps that they are.
+    /// Writes the one-slot marker.
     ///
     /// # Errors
     /// If it cannot be written.

@@ -1,4 +1,4 @@
-//! The scrubs of a node: how far the workers are with their records, and a thread that reads the files below them.
+//! The progress of a node's scrub: each worker's position in its records, and whether the files are being verified.
 
 use std::sync::atomic::{AtomicU16, Ordering};
 use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
@@ -6,12 +6,12 @@ use std::time::Duration;
 
 use replica::PARTITIONS;
 
-/// Of a worker that has read everything, and rests.
+/// The position of a worker that has finished.
 const RESTS: u16 = u16::MAX;
 
 #[derive(Debug)]
 pub(crate) struct Scrubs {
-    /// For each worker, the partition that it reads; partitions are dealt out to workers in turn.
+    /// The partition that each worker is scrubbing. Partitions are assigned to workers round-robin.
     workers: Vec<AtomicU16>,
     reads_files: Mutex<bool>,
     has_begun: Condvar,
@@ -27,30 +27,30 @@ impl Scrubs {
         self.reads_files.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Returns when the files are to be read: after so long, unless somebody asks for it before.
+    /// Waits until the file scrub is due: after `longest`, or earlier on request.
     pub(crate) fn rest(&self, longest: Duration) {
         let woken = self.has_begun.wait_timeout_while(self.reads_files(), longest, |reads| !*reads);
         *woken.unwrap_or_else(PoisonError::into_inner).0 = true;
     }
 
-    /// A worker reads this partition, or rests.
+    /// Records the partition that a worker is scrubbing, or that it is idle.
     pub(crate) fn note(&self, worker: usize, at: Option<u16>) {
         if let Some(scrub) = self.workers.get(worker) {
             scrub.store(at.unwrap_or(RESTS), Ordering::Relaxed);
         }
     }
 
-    /// Those that rest are about to begin anew.
+    /// Starts the file scrub, and resets the progress of idle workers.
     pub(crate) fn begin(&self) {
         *self.reads_files() = true;
         self.has_begun.notify_one();
         for scrub in &self.workers {
-            // Whoever reads already goes on.
+            // A worker that is already scrubbing continues.
             let _ = scrub.compare_exchange(RESTS, 0, Ordering::Relaxed, Ordering::Relaxed);
         }
     }
 
-    /// How many partitions have been read, of all there are; nothing while nobody reads.
+    /// Returns the number of partitions scrubbed, or `None` if no scrub is running.
     pub(crate) fn partitions_read(&self) -> Option<u64> {
         let at: Vec<u16> = self.workers.iter().map(|scrub| scrub.load(Ordering::Relaxed)).collect();
         if at.iter().all(|at| *at == RESTS) && !*self.reads_files() {

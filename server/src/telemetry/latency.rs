@@ -1,4 +1,4 @@
-//! How long things take, counted where they happen: a number per bucket of time, without locks or allocations.
+//! Latency histograms with fixed buckets, recorded without locks or allocations.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -8,28 +8,28 @@ use prometheus_client::encoding::{DescriptorEncoder, NoLabelSet};
 use prometheus_client::metrics::MetricType;
 use prometheus_client::registry::Unit;
 
-/// The upper bounds of the buckets, in microseconds; what takes longer is in one more.
+/// The upper bounds of the buckets, in microseconds. One more bucket holds the rest.
 const BOUNDS_MICROS: [u64; 18] = [
     10, 25, 50, 100, 250, 500, 1_000, 2_500, 5_000, 10_000, 25_000, 50_000, 100_000, 250_000, 500_000, 1_000_000,
     2_500_000, 10_000_000,
 ];
 
-/// Seconds together, how often, and per upper bound in seconds how often between it and the one before.
+/// The sum in seconds, the count, and each bucket's upper bound in seconds with its own count.
 type Seen = (f64, u64, Vec<(f64, u64)>);
 
-/// How often something took at most so many microseconds.
+/// Upper bounds in microseconds, with cumulative counts.
 type Within = Vec<(u64, u64)>;
 
-/// How often something took how long.
+/// A latency histogram.
 #[derive(Debug, Default)]
 pub struct Histogram {
-    /// Not added up: each counts what is above the bound before it.
+    /// Not cumulative: each counts the samples above the previous bound.
     buckets: [AtomicU64; BOUNDS_MICROS.len() + 1],
     sum_nanos: AtomicU64,
 }
 
 impl Histogram {
-    /// It took so long, once more.
+    /// Records one sample.
     pub fn note(&self, took: Duration) {
         let nanos = took.as_nanos() as u64;
         let bucket = BOUNDS_MICROS.partition_point(|bound| *bound * 1_000 < nanos);
@@ -39,24 +39,24 @@ impl Histogram {
         self.sum_nanos.fetch_add(nanos, Ordering::Relaxed);
     }
 
-    /// How often there was something.
+    /// Returns the number of samples.
     #[must_use]
     pub fn count(&self) -> u64 {
         self.buckets.iter().map(|bucket| bucket.load(Ordering::Relaxed)).sum()
     }
 
-    /// What there has been.
+    /// Takes a snapshot.
     fn seen(&self) -> Seen {
         let bounds = BOUNDS_MICROS.iter().map(|micros| *micros as f64 / 1e6).chain([f64::INFINITY]);
         let buckets: Vec<(f64, u64)> =
             bounds.zip(&self.buckets).map(|(bound, bucket)| (bound, bucket.load(Ordering::Relaxed))).collect();
-        // Counted from what was read: what comes in meanwhile does not make them differ.
+        // Derived from the snapshot, so that concurrent samples cannot make the two disagree.
         let count = buckets.iter().map(|(_, count)| count).sum();
         (self.sum_nanos.load(Ordering::Relaxed) as f64 / 1e9, count, buckets)
     }
 }
 
-/// The groups of commands whose times are counted, as COMMAND DOCS has them; what is in no other is in the last one.
+/// The command groups of `COMMAND DOCS`, each with a histogram. The last holds the rest.
 const FAMILIES: [&str; 18] = [
     "bitmap",
     "cluster",
@@ -83,10 +83,10 @@ const FAMILIES: [&str; 18] = [
 pub struct Family(u8);
 
 impl Family {
-    /// Of what is no command.
+    /// The family of unknown commands.
     pub const NONE: Self = Self(FAMILIES.len() as u8 - 1);
 
-    /// The family of a group; found out when the program is built.
+    /// Returns the family of a group, at compile time.
     #[must_use]
     pub const fn of(group: &str) -> Self {
         let mut at = 0;
@@ -96,11 +96,11 @@ impl Family {
             }
             at += 1;
         }
-        panic!("a group of commands that no times are counted for: put it into FAMILIES")
+        panic!("unknown command group: add it to FAMILIES")
     }
 }
 
-/// Are two texts the same? Also when the program is built.
+/// Compares two byte strings in a `const` context.
 pub(crate) const fn is_same(one: &[u8], other: &[u8]) -> bool {
     let (mut at, mut is_same) = (0, one.len() == other.len());
     while is_same && at < one.len() {
@@ -110,12 +110,12 @@ pub(crate) const fn is_same(one: &[u8], other: &[u8]) -> bool {
     is_same
 }
 
-/// How long commands took, by family.
+/// Command latencies, by family.
 #[derive(Debug, Default)]
 pub struct Latencies([Histogram; FAMILIES.len()]);
 
 impl Latencies {
-    /// A command of this family took so long, from when it was read until its reply was there.
+    /// Records a command's latency, from reading it until its reply was ready.
     pub fn note(&self, family: Family, took: Duration) {
         if let Some(histogram) = self.0.get(usize::from(family.0)) {
             histogram.note(took);
@@ -124,8 +124,7 @@ impl Latencies {
 }
 
 impl Latencies {
-    /// Of each family that has had commands, how many, and how many took at most so many microseconds, where a bound
-    /// has more than the one before.
+    /// Returns each used family's count, and the cumulative counts at its non-empty buckets.
     pub(crate) fn histograms(&self) -> Vec<(&'static str, u64, Within)> {
         let of = |(family, histogram): (&&'static str, &Histogram)| {
             let (mut sum, mut within) = (0, Vec::new());
@@ -141,7 +140,7 @@ impl Latencies {
         FAMILIES.iter().zip(&self.0).filter_map(of).collect()
     }
 
-    /// How often commands of any family took how long, so far.
+    /// Returns the bucket counts of all families together.
     pub(crate) fn counts(&self) -> Counts {
         let mut counts = Counts::default();
         for histogram in &self.0 {
@@ -153,12 +152,12 @@ impl Latencies {
     }
 }
 
-/// How often something took how long, at some moment.
+/// A snapshot of bucket counts.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Counts([u64; BOUNDS_MICROS.len() + 1]);
 
 impl Counts {
-    /// How often since then, and how often longer than a limit (by the next bound there is).
+    /// Returns the number of samples since `earlier`, and how many exceeded `limit`, rounded up to a bucket bound.
     pub(crate) fn since(&self, earlier: &Self, limit: Duration) -> (u64, u64) {
         let within = BOUNDS_MICROS.partition_point(|bound| u128::from(*bound) < limit.as_micros()) + 1;
         let news: Vec<u64> = self.0.iter().zip(&earlier.0).map(|(now, then)| now.saturating_sub(*then)).collect();
@@ -166,12 +165,12 @@ impl Counts {
     }
 }
 
-/// A view of a node's times for Prometheus.
+/// A snapshot of histograms for Prometheus.
 #[derive(Debug)]
 pub(crate) struct Shown {
     pub(crate) name: &'static str,
     pub(crate) help: &'static str,
-    /// Of each family, if there are several.
+    /// One per family, if there are several.
     seen: Vec<(Option<&'static str>, Seen)>,
 }
 
@@ -180,7 +179,7 @@ impl Shown {
         Self { name, help, seen: vec![(None, histogram.seen())] }
     }
 
-    /// Families of which no command was sent yet are left out.
+    /// Snapshots the families that have samples.
     pub(crate) fn families(name: &'static str, help: &'static str, latencies: &Latencies) -> Self {
         let seen = FAMILIES.iter().zip(&latencies.0).filter(|(_, histogram)| histogram.count() > 0);
         Self { name, help, seen: seen.map(|(family, histogram)| (Some(*family), histogram.seen())).collect() }

@@ -1,4 +1,4 @@
-//! Commands that took long: from when they were read until their reply was there.
+//! The slow log. A command's time runs from reading it until its reply is ready.
 
 use std::collections::VecDeque;
 use std::sync::{Mutex, PoisonError};
@@ -6,13 +6,13 @@ use std::time::Duration;
 
 use crate::resp::Reply;
 
-/// How many are kept.
+/// The maximum number of entries.
 const ENTRIES: usize = 128;
-/// How much of a command is kept.
+/// The limits at which a command is truncated.
 const ARGUMENTS: usize = 32;
 const ARGUMENT_BYTES: usize = 128;
 
-/// The last commands that took long.
+/// The most recent slow commands.
 #[derive(Debug, Default)]
 pub struct SlowLog(Mutex<Log>);
 
@@ -37,7 +37,7 @@ impl SlowLog {
         work(&mut self.0.lock().unwrap_or_else(PoisonError::into_inner))
     }
 
-    /// A command has taken long.
+    /// Records a slow command.
     pub fn note(&self, took: Duration, command: &[Vec<u8>], address: &str, name: String) {
         let shown = |argument: &Vec<u8>| argument[..argument.len().min(ARGUMENT_BYTES)].to_vec();
         let command = command.iter().take(ARGUMENTS).map(shown).collect();
@@ -49,7 +49,7 @@ impl SlowLog {
         });
     }
 
-    /// The latest, as SLOWLOG GET shows them.
+    /// Returns the newest entries, as `SLOWLOG GET` shows them.
     #[must_use]
     pub fn latest(&self, count: usize) -> Vec<Reply> {
         let entries: Vec<Entry> = self.with(|log| log.entries.iter().take(count).cloned().collect());
@@ -66,25 +66,25 @@ impl SlowLog {
         shown.collect()
     }
 
-    /// How many there have been.
+    /// Returns the number of entries ever recorded.
     #[must_use]
     pub fn noted(&self) -> u64 {
         self.with(|log| log.next)
     }
 
-    /// How many there are.
+    /// Returns the number of entries.
     #[must_use]
     pub fn len(&self) -> usize {
         self.with(|log| log.entries.len())
     }
 
-    /// Is there none?
+    /// Returns whether the log is empty.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
 
-    /// Forgets them.
+    /// Removes all entries.
     pub fn clear(&self) {
         self.with(|log| log.entries.clear());
     }

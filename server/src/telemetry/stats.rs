@@ -1,4 +1,4 @@
-//! What INFO counts of a node's commands.
+//! The command, client and error counters of `INFO`.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -6,11 +6,11 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use replica::HedgeCount;
 
-/// So many kinds of errors are told apart, as in Redis: scripts make up their own.
+/// The maximum number of distinct error codes, as in Redis. Scripts can invent their own.
 const ERROR_CODES: usize = 128;
-/// Codes are words of so many letters at most.
+/// The maximum length of a code.
 const CODE_BYTES: usize = 32;
-/// The kind of those that come when there are as many.
+/// The code under which errors beyond that number are counted.
 const FURTHER: &str = "FURTHER";
 
 /// Counters since the start, or since CONFIG RESETSTAT.
@@ -19,14 +19,14 @@ pub struct Stats {
     hits: AtomicU64,
     misses: AtomicU64,
     commands: AtomicU64,
-    /// How many commands there had been a second ago.
+    /// The command count a second ago.
     before: AtomicU64,
     per_second: AtomicU64,
-    /// What clients have sent.
+    /// Bytes received from clients.
     taken_bytes: AtomicU64,
-    /// What they were sent.
+    /// Bytes sent to clients.
     given_bytes: AtomicU64,
-    /// By their first word.
+    /// Error counts by code.
     errors: Mutex<BTreeMap<String, u64>>,
     refused_clients: AtomicU64,
     evicted_clients: AtomicU64,
@@ -36,27 +36,27 @@ pub struct Stats {
 }
 
 impl Stats {
-    /// A command has begun.
+    /// Counts a command.
     pub fn command(&self) {
         self.commands.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// A key was read, or there was none.
+    /// Counts a keyspace hit or miss.
     pub fn read(&self, is_there: bool) {
         if is_there { &self.hits } else { &self.misses }.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// So much has come from a client.
+    /// Counts bytes received from a client.
     pub(crate) fn take_bytes(&self, bytes: usize) {
         self.taken_bytes.fetch_add(bytes as u64, Ordering::Relaxed);
     }
 
-    /// So much goes to a client.
+    /// Counts bytes sent to a client.
     pub(crate) fn give_bytes(&self, bytes: usize) {
         self.given_bytes.fetch_add(bytes as u64, Ordering::Relaxed);
     }
 
-    /// What clients have sent, and what they were sent.
+    /// Returns the bytes received from clients and sent to them.
     #[must_use]
     pub fn bytes(&self) -> (u64, u64) {
         (self.taken_bytes.load(Ordering::Relaxed), self.given_bytes.load(Ordering::Relaxed))
@@ -66,92 +66,92 @@ impl Stats {
         self.errors.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// A client was told of an error, in these words.
+    /// Counts an error reply by its code.
     pub(crate) fn error(&self, text: &str) {
         let (code, mut errors) = (code_of(text), self.counted_errors());
         let code = if errors.len() < ERROR_CODES || errors.contains_key(code) { code } else { FURTHER };
         *errors.entry(code.to_owned()).or_default() += 1;
     }
 
-    /// How many errors clients were told, by their codes: `NOQUORUM`, `BUSY`.
+    /// Returns the error counts by code, such as `NOQUORUM` or `BUSY`.
     #[must_use]
     pub fn errors(&self) -> BTreeMap<String, u64> {
         self.counted_errors().clone()
     }
 
-    /// A client was sent away, as too many are connected.
+    /// Counts a client refused at `maxclients`.
     pub(crate) fn refuse_client(&self) {
         self.refused_clients.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// How many clients were sent away.
+    /// Returns the number of clients refused at `maxclients`.
     #[must_use]
     pub fn refused_clients(&self) -> u64 {
         self.refused_clients.load(Ordering::Relaxed)
     }
 
-    /// A client was sent away, as clients had too much in buffers.
+    /// Counts a client evicted at `maxmemory-clients`.
     pub(crate) fn evict_client(&self) {
         self.evicted_clients.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// How many clients were sent away for that.
+    /// Returns the number of clients evicted at `maxmemory-clients`.
     #[must_use]
     pub fn evicted_clients(&self) -> u64 {
         self.evicted_clients.load(Ordering::Relaxed)
     }
 
-    /// So many reads could ask further owners, and so many did.
+    /// Counts the reads that could be hedged, and those that were.
     pub(crate) fn hedge(&self, count: HedgeCount) {
         self.hedgeable_reads.fetch_add(count.reads, Ordering::Relaxed);
         self.hedged_reads.fetch_add(count.hedged, Ordering::Relaxed);
     }
 
-    /// How many reads asked further owners because the first were late, of how many that could.
+    /// Returns the number of reads that could be hedged, and of those that were.
     #[must_use]
     pub fn hedges(&self) -> HedgeCount {
         let [reads, hedged] = [&self.hedgeable_reads, &self.hedged_reads].map(|number| number.load(Ordering::Relaxed));
         HedgeCount { reads, hedged }
     }
 
-    /// So many keys had ended, and were removed by this node.
+    /// Counts expired keys that this node removed.
     pub(crate) fn end_keys(&self, keys: u64) {
         self.ended_keys.fetch_add(keys, Ordering::Relaxed);
     }
 
-    /// How many keys had ended and were removed by this node: each is by one node.
+    /// Returns the number of expired keys that this node removed. Only one node counts each key.
     #[must_use]
     pub fn ended_keys(&self) -> u64 {
         self.ended_keys.load(Ordering::Relaxed)
     }
 
-    /// A second has passed.
+    /// Updates the command rate. Call once a second.
     pub(crate) fn note_second(&self) {
         let now = self.commands();
         self.per_second.store(now.saturating_sub(self.before.swap(now, Ordering::Relaxed)), Ordering::Relaxed);
     }
 
-    /// How many commands there were.
+    /// Returns the number of commands.
     #[must_use]
     pub fn commands(&self) -> u64 {
         self.commands.load(Ordering::Relaxed)
     }
 
-    /// How many there were in the last second.
+    /// Returns the number of commands in the last second.
     #[must_use]
     pub fn commands_per_second(&self) -> u64 {
         self.per_second.load(Ordering::Relaxed)
     }
 
-    /// How many keys were read, and how often there was none.
+    /// Returns the keyspace hits and misses.
     #[must_use]
     pub fn reads(&self) -> (u64, u64) {
         (self.hits.load(Ordering::Relaxed), self.misses.load(Ordering::Relaxed))
     }
 
-    /// Begins anew.
+    /// Resets all counters.
     pub fn reset(&self) {
-        // By their names: one that is added is not forgotten here.
+        // Destructure, so that a new field cannot be forgotten here.
         let Self {
             errors: _,
             hits,

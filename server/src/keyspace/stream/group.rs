@@ -1,13 +1,13 @@
-//! Consumer groups, as they are kept: notes beside a stream's entries, which go with the stream and are no part of it.
+//! The storage of consumer groups: note cells beside a stream's entries. They are removed with the stream but are not
+//! entries.
 //!
 //! ```text
-//! 'G'                             -> nothing      there have been groups
-//! 'g' group                       -> Progress     how far the group has come, and which entries it has read (progress.rs)
+//! 'G'                             -> nothing      the stream has had groups
+//! 'g' group                       -> Progress     the last delivered id, and the entries read (progress.rs)
 //! 'c' length:4 group consumer     -> Consumer     length: the group's, big-endian
-//! 'p' length:4 group id:16        -> Delivery     an entry that a consumer was given, and nobody has acknowledged
+//! 'p' length:4 group id:16        -> Delivery     a pending entry: delivered, not acknowledged
 //! ```
-//! Two sides of a partition may each give an entry to somebody: it is given at least once. Of what both have noted, the
-//! later counts.
+//! Both sides of a netsplit may deliver an entry, so delivery is at least once. Of concurrent notes, the later wins.
 
 use std::ops::ControlFlow;
 
@@ -21,47 +21,47 @@ use crate::keyspace::stream::EntryId;
 use crate::keyspace::stream::progress::Marks;
 pub use crate::keyspace::stream::progress::Progress;
 
-/// One that reads.
+/// A consumer in a group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Consumer {
-    /// When it was last given something, or made, in milliseconds since 1970.
+    /// The time of its last delivery, or of its creation, in Unix milliseconds.
     pub seen_ms: u64,
 }
 
-/// An entry that was given to somebody and is not acknowledged.
+/// A pending entry: delivered and not yet acknowledged.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Delivery {
-    /// When, in milliseconds since 1970.
+    /// The delivery time, in Unix milliseconds.
     pub at_ms: u64,
-    /// How often.
+    /// The delivery count.
     pub times: u64,
-    /// To whom.
+    /// The consumer that received it.
     pub consumer: ByteString,
 }
 
-/// The name of a note where a stream is written down entry by entry: no entry is 0-0, and none has so long a name.
+/// Returns a note's name in a dump, which lists notes among the entries. No entry has the id 0-0 or so long a name.
 #[must_use]
 pub fn beside_entries(name: &[u8]) -> ByteString {
     ByteString([&EntryId::MIN.name().0, name].concat())
 }
 
-/// The name of the note, if it is one.
+/// Returns the note's own name, if this name in a dump is that of a note.
 #[must_use]
 pub fn note_beside_entries(name: &[u8]) -> Option<&[u8]> {
     let name = name.strip_prefix(&EntryId::MIN.name().0[..])?;
     is_note(name).then_some(name)
 }
 
-/// Can a note have this name?
+/// Returns whether this is a valid note name.
 pub(crate) fn is_note(name: &[u8]) -> bool {
     matches!(name.first(), Some(b'G' | b'g' | b'c' | b'p')) && name.len() <= NAME_BYTES
 }
 
-/// How long the name of a note is at most: those of a group and of a consumer, and what stands before them.
+/// The maximum length of a note name: a group name, a consumer name and their prefix.
 const NAME_BYTES: usize = 2 * MAX_NAME_BYTES as usize + 32;
 
-/// The last entry that a group was given, of whichever came furthest: an entry that is added must come behind it, be the
-/// stream empty by now. O(1) where there was never a group.
+/// Returns the highest id delivered to any group. A new entry must come after it, even if the stream is empty now. O(1)
+/// if the stream never had a group.
 ///
 /// # Errors
 /// [`StoreError`] if a record cannot be read.
@@ -95,7 +95,7 @@ pub(crate) fn copied_note(name: &[u8], value: &ByteString, keys: &Keys<'_, '_>) 
     name.starts_with(b"g").then(|| Marks::adopted(&value.0, keys)).flatten().unwrap_or_else(|| value.clone())
 }
 
-/// The greatest, which is the latest, of what the sides of a partition have noted.
+/// Returns the greatest sibling, which is the latest.
 fn latest<T: DeserializeOwned + Ord>(cell: &CellState) -> Option<T> {
     reading::siblings(&cell.live).iter().filter_map(|sibling| postcard::from_bytes(&sibling.value).ok()).max()
 }
@@ -105,7 +105,7 @@ fn note<T: Serialize>(name: Vec<u8>, value: &T) -> (ByteString, ByteString) {
     (ByteString(name), ByteString(postcard::to_allocvec(value).unwrap_or_default()))
 }
 
-/// What is to be noted of a group, or forgotten, in one write each.
+/// Pending changes to a group's notes: one write for the updates and one for the removals.
 #[derive(Debug, Default)]
 pub struct Notes {
     put: Vec<(ByteString, ByteString)>,
@@ -113,7 +113,7 @@ pub struct Notes {
 }
 
 impl Notes {
-    /// Notes how far a group has come.
+    /// Records a group's last delivered id.
     pub fn progress(&mut self, group: &[u8], last: EntryId) {
         self.put.push(note(progress_name(group), &Progress { last }));
     }
@@ -123,27 +123,27 @@ impl Notes {
         self.put.push((ByteString(progress_name(group)), note));
     }
 
-    /// Notes that there are groups: who looks for them often is told so by this one note.
+    /// Records that the stream has groups, so that one lookup can check for them.
     pub fn has_groups(&mut self) {
         self.put.push((ByteString::from(ANY), ByteString::default()));
     }
 
-    /// Notes that there is a consumer, who was given something now.
+    /// Records a consumer and the time of its last delivery.
     pub fn consumer(&mut self, group: &[u8], name: &[u8], now_ms: u64) {
         self.put.push(note(within(b'c', group, name), &Consumer { seen_ms: now_ms }));
     }
 
-    /// Notes to whom an entry was given.
+    /// Records a pending entry.
     pub fn delivery(&mut self, group: &[u8], id: EntryId, delivery: &Delivery) {
         self.put.push(note(within(b'p', group, &id.name().0), delivery));
     }
 
-    /// Forgets that an entry is to be acknowledged.
+    /// Removes a pending entry.
     pub fn settled(&mut self, group: &[u8], id: EntryId) {
         self.removed.push(ByteString(within(b'p', group, &id.name().0)));
     }
 
-    /// Forgets a consumer.
+    /// Removes a consumer.
     pub fn no_consumer(&mut self, group: &[u8], name: &[u8]) {
         self.removed.push(ByteString(within(b'c', group, name)));
     }
@@ -153,10 +153,10 @@ impl Notes {
         self.put
     }
 
-    /// Writes them; says how many there were of those that were removed.
+    /// Writes the changes and returns the number of existing notes that were removed.
     ///
     /// # Errors
-    /// As writes have it.
+    /// The failure of a write.
     pub fn write(self, key: &[u8], keys: &mut Keys<'_, '_>) -> Result<u64, replica::Failure> {
         if !self.put.is_empty() {
             keys.write(key, &Write::Put(CellKind::Note, self.put))?;
@@ -168,17 +168,17 @@ impl Notes {
     }
 }
 
-/// A group of a stream.
+/// A consumer group of a stream.
 #[derive(Clone, Copy, Debug)]
 pub struct Group<'k> {
-    /// The stream.
+    /// The stream's key.
     pub key: &'k [u8],
-    /// Its name.
+    /// The group's name.
     pub name: &'k [u8],
 }
 
 impl Group<'_> {
-    /// How far it has come; nothing if there is none.
+    /// Returns the group's progress, or `None` if the group does not exist.
     ///
     /// # Errors
     /// [`StoreError`] if a record cannot be read.
@@ -192,7 +192,7 @@ impl Group<'_> {
         Ok(keys.read(self.key, &Read::Cells(vec![id.clone()]))?.cell(&id).and_then(Marks::of))
     }
 
-    /// One of its consumers.
+    /// Returns one of the group's consumers.
     ///
     /// # Errors
     /// As [`Group::progress`].
@@ -200,7 +200,7 @@ impl Group<'_> {
         self.get(within(b'c', self.name, name), keys)
     }
 
-    /// To whom an entry was given that is not acknowledged.
+    /// Returns the delivery of a pending entry.
     ///
     /// # Errors
     /// As [`Group::progress`].
@@ -214,7 +214,7 @@ impl Group<'_> {
         Ok(found.cell(&id).and_then(latest))
     }
 
-    /// Forgets it, with all that was noted of it.
+    /// Adds the removal of the group and all its notes to `notes`.
     ///
     /// # Errors
     /// As [`Group::progress`].
@@ -227,7 +227,7 @@ impl Group<'_> {
         })
     }
 
-    /// Its consumers, by their names.
+    /// Returns the group's consumers, sorted by name.
     ///
     /// # Errors
     /// As [`Group::progress`].
@@ -241,7 +241,7 @@ impl Group<'_> {
         Ok(consumers)
     }
 
-    /// Visits what is not acknowledged, from an entry on, in the order of the ids.
+    /// Visits the pending entries in id order, starting at `from`.
     ///
     /// # Errors
     /// As [`Group::progress`].
@@ -259,7 +259,7 @@ impl Group<'_> {
     }
 }
 
-/// The groups of a stream, by their names.
+/// Returns the groups of a stream, sorted by name.
 ///
 /// # Errors
 /// As [`Group::progress`].

@@ -1,6 +1,6 @@
-//! Which entries a consumer group has read: the merge rule of groups.
+//! The merge rule of consumer groups, which decides which entries a group has read.
 //!
-//! The last id alone does not say that, because a merge can bring entries below it. So a group keeps marks. Each covers the
+//! The last id is not enough, because a merge can bring entries below it. So a group keeps marks. Each covers the
 //! entries up to an id that its writer knew of, and an entry is unread while no mark of any sibling covers it.
 //!
 //! ```text
@@ -19,13 +19,14 @@ use serde::{Deserialize, Serialize};
 
 use crate::keyspace::stream::EntryId;
 
-/// So many searches for late entries are remembered.
+/// The maximum number of remembered searches for late entries.
 const SEARCHES: usize = 10_000;
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 struct Mark {
     last: EntryId,
-    /// Who wrote it, and the events it had seen. What that actor adds later has a higher id. `None` is all events.
+    /// The actor that wrote it, and the events it had seen. That actor's later entries have higher ids. `None` is all
+    /// events.
     seen: Option<(Actor, Context)>,
     /// Entries that it leaves out, in their order. Only a copy has any, since its entries have new dots.
     unread: Vec<EntryId>,
@@ -41,7 +42,7 @@ impl Mark {
         id <= self.last && is_seen && self.unread.binary_search(&id).is_err()
     }
 
-    /// Does it cover every entry up to its id that a replica with this clock can have?
+    /// Returns whether it covers every entry up to its id that a replica with this clock can have.
     fn is_complete(&self, clock: &Context) -> bool {
         let has_seen_all = |(by, seen): &(Actor, Context)| Context::everything_of(by).covers(&clock.minus(seen));
         self.unread.is_empty() && self.seen.as_ref().is_none_or(has_seen_all)
@@ -171,9 +172,9 @@ impl Marks {
 #[cfg(test)]
 mod laws;
 
-/// How far a group has come.
+/// The read position of a consumer group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Progress {
-    /// The last entry that somebody was given.
+    /// The last delivered id.
     pub last: EntryId,
 }

@@ -1,5 +1,5 @@
-//! The certificates a running node shows: read anew when their files are replaced, and looked after until they run out.
-//! What is connected stays so; who comes next meets the new ones.
+//! A running node's certificates: reloaded when their files change, and watched for expiry. Only new connections use
+//! the new certificates.
 
 use std::os::unix::fs::MetadataExt as _;
 use std::path::PathBuf;
@@ -14,16 +14,16 @@ use x509_cert::der::Decode as _;
 use crate::error::Error;
 use crate::net::tls::{PeerTls, TlsOptions, chain, for_clients};
 
-/// So long before a certificate runs out it is said, every day.
+/// A daily warning starts this long before a certificate expires.
 const SOON: Duration = Duration::from_secs(30 * DAY.as_secs());
 pub(crate) const DAY: Duration = Duration::from_secs(24 * 60 * 60);
-/// After all that certificates say (9999-12-31).
+/// The expiry date that means "never" (9999-12-31).
 const NEVER: UnixTime = UnixTime::since_unix_epoch(Duration::from_secs(253_402_300_799));
 
-/// What tells one state of a file from another: when it, or who may read it, was changed, to the nanosecond, and its length.
+/// Identifies a version of a file: its ctime in seconds and nanoseconds, which also covers permissions, and its length.
 type Stamp = Option<(i64, i64, u64)>;
 
-/// What the flags about TLS come to, at present.
+/// The TLS configuration currently loaded from the files that the flags name.
 pub struct Certificates {
     options: TlsOptions,
     now: RwLock<Now>,
@@ -36,37 +36,37 @@ struct Now {
     run_out: Vec<RunsOut>,
 }
 
-/// A certificate that will not be valid for ever.
+/// The expiry of a certificate.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct RunsOut {
-    /// Who is shown it: `clients` or `nodes`.
+    /// Its audience: `clients` or `nodes`.
     pub(crate) shown_to: &'static str,
-    /// Where it is.
+    /// Its file.
     pub(crate) path: PathBuf,
-    /// Until then it is valid, and all that vouch for it.
+    /// The earliest expiry time in its chain.
     pub(crate) at: SystemTime,
 }
 
 impl Certificates {
-    /// As the flags say.
+    /// Loads the files that the flags name.
     ///
     /// # Errors
-    /// [`Error::Tls`] if a file cannot be read, or does not hold what it should.
+    /// [`Error::Tls`] if a file cannot be read or is invalid.
     pub fn new(options: &TlsOptions) -> Result<Self, Error> {
         Ok(Self { options: options.clone(), now: RwLock::new(Now::read(options)?) })
     }
 
-    /// What takes clients' connections by TLS, those of HTTP among them, if the flags say so.
+    /// Returns the acceptor for TLS and HTTPS clients, if configured.
     pub(crate) fn for_clients(&self) -> Option<TlsAcceptor> {
         self.now(|now| now.clients.clone())
     }
 
-    /// Both ends of TLS between nodes, if the flags say so.
+    /// Returns the TLS configuration between nodes, if configured.
     pub(crate) fn for_nodes(&self) -> Option<PeerTls> {
         self.now(|now| now.nodes.clone())
     }
 
-    /// Those that are shown, and until when.
+    /// Returns the expiry of each certificate in use.
     pub(crate) fn run_out(&self) -> Vec<RunsOut> {
         self.now(|now| now.run_out.clone())
     }
@@ -80,11 +80,11 @@ impl Certificates {
         look(&self.now.read().unwrap_or_else(PoisonError::into_inner))
     }
 
-    /// Reads the files again if one of them was replaced, and says whether that was so.
+    /// Reloads the files if one has changed, and returns whether it did.
     ///
     /// # Errors
-    /// As [`Certificates::new`]; then all stays as it was until a file changes again: a new certificate may be there
-    /// before its key.
+    /// As [`Certificates::new`]. The old certificates stay until a file changes again, because a new certificate may
+    /// arrive before its key.
     pub(crate) fn renew(&self) -> Result<bool, Error> {
         let stamps = stamps(&self.options);
         if self.now(|now| now.stamps == stamps) {
@@ -120,7 +120,7 @@ impl Now {
         for (shown_to, path, ca) in shown {
             let Some(path) = path else { continue };
             let own = chain(path)?.iter().filter_map(runs_out).min();
-            // Of several that vouch for nodes the last counts: the others are there until all have certificates of it.
+            // Of several CAs for nodes, the last to expire counts: the others remain only during a rotation.
             let authorities = ca.map(|ca| chain(ca)).transpose()?.unwrap_or_default();
             let vouched = authorities.iter().map(|ca| runs_out(ca).unwrap_or(NEVER)).max().filter(|at| *at < NEVER);
             let at = own.into_iter().chain(vouched).min().map(|at| UNIX_EPOCH + Duration::from_secs(at.as_secs()));
@@ -137,23 +137,23 @@ fn stamps(options: &TlsOptions) -> Vec<Stamp> {
     files.map(stamp).collect()
 }
 
-/// When a certificate expires; `None` if it never does.
+/// Returns a certificate's expiry time, or `None` if it never expires.
 fn runs_out(certificate: &CertificateDer<'_>) -> Option<UnixTime> {
     let validity = CertificateInner::<Raw>::from_der(certificate).ok()?.tbs_certificate.validity;
     Some(UnixTime::since_unix_epoch(validity.not_after.to_unix_duration())).filter(|at| *at < NEVER)
 }
 
-/// What is said of a certificate that runs out soon.
+/// Returns the warning for a certificate that expires soon.
 pub(crate) fn warning(RunsOut { shown_to, path, at }: &RunsOut) -> Option<String> {
     let left = at.duration_since(SystemTime::now()).unwrap_or_default();
     let when = match left.as_secs() / DAY.as_secs() {
-        _ if left.is_zero() => "has run out".to_owned(),
-        0 => "runs out within a day".to_owned(),
-        days => format!("runs out in {days} days"),
+        _ if left.is_zero() => "has expired".to_owned(),
+        0 => "expires within a day".to_owned(),
+        days => format!("expires in {days} days"),
     };
     (left < SOON).then(|| {
         let path = path.display();
-        format!("the certificate shown to {shown_to} ({path}) {when}: replace the file, or the authority's, and it is taken without a restart")
+        format!("the certificate for {shown_to} ({path}) {when}: replace it, or the CA's; the node reloads the file without a restart")
     })
 }
 
@@ -219,9 +219,9 @@ mod tests {
             at: SystemTime::now() + Duration::from_secs(days * DAY.as_secs() + 60),
         };
         assert_eq!(warning(&runs_out(30)), None);
-        assert!(warning(&runs_out(29)).is_some_and(|said| said.contains("(node.pem) runs out in 29 days: ")));
-        assert!(warning(&runs_out(0)).is_some_and(|said| said.contains("runs out within a day")));
+        assert!(warning(&runs_out(29)).is_some_and(|said| said.contains("(node.pem) expires in 29 days: ")));
+        assert!(warning(&runs_out(0)).is_some_and(|said| said.contains("expires within a day")));
         let past = RunsOut { at: UNIX_EPOCH, ..runs_out(0) };
-        assert!(warning(&past).is_some_and(|said| said.contains("has run out")));
+        assert!(warning(&past).is_some_and(|said| said.contains("has expired")));
     }
 }

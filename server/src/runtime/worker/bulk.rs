@@ -4,21 +4,20 @@ use std::collections::VecDeque;
 
 use crate::node::mailbox::FromPeer;
 
-/// While more is to be handed to the disk, one message that fills a replica is looked at for each piece that is written:
-/// what others write, and read of the same partitions, stands behind it there. The story: beside 120 MB that a node had missed, reads
-/// that asked it took 0.6 s.
+/// Above this many staged bytes, only one bootstrap or repair message is processed per piece written. Other writes, and
+/// reads of the same partitions, queue behind them: catching up on 120 MB unthrottled delays reads by 0.6 s.
 const BULK_STAGED_BYTES: usize = 1024 * 1024;
 
-/// What can wait, in the order in which it came: looked at when nothing else waits, or a turn is over.
+/// Low-priority messages in arrival order, processed when the worker is idle or a turn ends.
 #[derive(Default)]
 pub(super) struct Bulk {
-    /// What fills or repairs replicas here.
+    /// Messages that bootstrap or repair local replicas.
     fills: VecDeque<FromPeer>,
-    /// What asks for much.
+    /// Requests for large amounts of data.
     asks: VecDeque<FromPeer>,
-    /// Has the disk got on since something filled a replica?
+    /// Whether the disk has made progress since the last fill.
     pub(super) is_disk_on: bool,
-    /// Did something fill a replica last?
+    /// Whether the last message was a fill.
     has_filled: bool,
 }
 
@@ -35,7 +34,7 @@ impl Bulk {
         !self.asks.is_empty() || self.may_fill(staged_bytes)
     }
 
-    /// One of each in turn, as far as the disk lets it.
+    /// Alternates between the two queues, as far as the disk allows.
     pub(super) fn next(&mut self, staged_bytes: usize) -> Option<FromPeer> {
         let may_fill = self.may_fill(staged_bytes);
         self.has_filled = may_fill && (!self.has_filled || self.asks.is_empty());

@@ -23,11 +23,10 @@ use crate::storage::disk::view::Piece;
 /// The function that serves a client's connection until it closes.
 type Serve<F> = fn(TcpStream, Option<TlsAcceptor>, WorkerRef, Arc<Node>) -> F;
 
-/// For how long messages of other nodes are looked at in a row, but for the last of them: what clients have sent waits
-/// behind them.
+/// The worker yields to its connections after processing its mailbox for this long. The last message may overrun.
 const TURN_TIME: Duration = Duration::from_millis(5);
 
-/// For how long one turn looks at what can wait, but for one message, which may take longer.
+/// The time per turn for low-priority messages. The last message may overrun.
 const TURN_OF_BULK: Duration = Duration::from_millis(1);
 
 const TICKS_PER_SECOND: u64 = 1_000 / TICK_MS;
@@ -45,7 +44,7 @@ pub(crate) async fn run<F: Future<Output = ()> + 'static>(
     let mut ticks = tokio::time::interval(Duration::from_millis(TICK_MS));
     ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Skip);
     let mut turn = Vec::with_capacity(TURN_MESSAGES);
-    // Since when the connections have had no turn.
+    // When the connections last ran.
     let mut since = Instant::now();
     loop {
         let waits = inbox.is_empty();
@@ -61,7 +60,7 @@ pub(crate) async fn run<F: Future<Output = ()> + 'static>(
                 worker.crowd().tick(now, now.saturating_duration_since(due.into_std()));
                 true
             }
-            // The connections have their turn before it.
+            // Let the connections run first.
             () = tokio::task::yield_now(), if worker.has_bulk() => false,
         };
         if waits {
@@ -76,7 +75,7 @@ pub(crate) async fn run<F: Future<Output = ()> + 'static>(
         }
         worker.take_bulk(&inbox);
         worker.end_turn();
-        // Where there is always something in the inbox, nothing above has waited.
+        // If the inbox is never empty, nothing above has yielded.
         worker.give_way(&mut since).await;
     }
 }
@@ -130,7 +129,7 @@ impl WorkerRef {
                 let rest = worker.disk.rest();
                 worker.node.peers.after_sending(move || {
                     rest.into_iter().for_each(Piece::submit);
-                    // Whoever waited may have given up.
+                    // The caller may have given up.
                     let _ = done.send(());
                 });
             }
@@ -138,7 +137,7 @@ impl WorkerRef {
         }
     }
 
-    /// Looks at what can wait: at one message at least, and at more as long as nothing else has come.
+    /// Processes low-priority messages: at least one, and more while the inbox is empty.
     fn take_bulk(&self, inbox: &UnboundedReceiver<ToWorker>) {
         let until = Instant::now() + TURN_OF_BULK;
         let worker = &mut *self.0.borrow_mut();
@@ -150,7 +149,7 @@ impl WorkerRef {
         }
     }
 
-    /// Lets the connections have their turn, if they have had none for so long.
+    /// Yields to the connections if they have not run for `TURN_TIME`.
     async fn give_way(&self, since: &mut Instant) {
         if since.elapsed() > TURN_TIME {
             self.end_turn();

@@ -1,4 +1,4 @@
-//! A command that waits for answers: it asks once or several times, and then has its reply.
+//! Drives a command through its rounds of replica requests, gathering the answers until it has a reply.
 
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
@@ -20,29 +20,29 @@ use crate::runtime::outbox::{Outbox, SlotId};
 use crate::runtime::worker::WorkerRef;
 use crate::telemetry::latency::Family;
 
-/// A command that has begun: what it was, and where its reply goes.
+/// A command in flight, and the destination of its reply.
 pub struct InFlight {
-    /// The connection's replies.
+    /// The connection's reply queue.
     pub outbox: Rc<Outbox>,
-    /// The reply's place among them.
+    /// The reply's slot in it.
     pub slot: SlotId,
-    /// How it is written.
+    /// The protocol of the reply.
     pub protocol: Protocol,
-    /// When it began.
+    /// The start time of the command.
     pub at: Instant,
-    /// When its present step did.
+    /// The start time of its current step.
     pub now: Instant,
-    /// What kind of command it is.
+    /// Its group, for the latency histograms.
     pub family: Family,
     /// The command's name and first argument, as far as the slow log shows them.
     pub what: SmallVec<[u8; 48]>,
-    /// Who asked.
+    /// The client that sent it.
     pub client: Arc<Client>,
-    /// What it has seen, if it keeps to it.
+    /// The session's causal clock, if it keeps one.
     pub seen: Option<Seen>,
-    /// Does its client want the reply?
+    /// Whether the client wants the reply.
     pub is_heard: bool,
-    /// Others wait for theirs while too many are under way.
+    /// Its admission, which is released when the command ends.
     pub turn: Turn,
 }
 
@@ -67,12 +67,12 @@ impl InFlight {
     }
 }
 
-/// The answers of one command, as they come in.
+/// The answers to one round of a command's requests.
 pub struct Gather {
-    /// The number of its connection.
+    /// The client id.
     pub client: u64,
     begun: Cell<Option<InFlight>>,
-    /// What its client has seen, and where each answer is about.
+    /// The session's causal clock, and the partition of each answer.
     seen: Option<(Seen, Vec<PartitionId>)>,
     node: Arc<Node>,
     answers: RefCell<Vec<Option<Answer>>>,
@@ -81,7 +81,7 @@ pub struct Gather {
     pub(crate) budget: Budget,
 }
 
-/// Carries out a command that asks for much.
+/// Executes a command with many requests, a window at a time.
 async fn by_and_by(mut step: Step, mut budget: Budget, seen: Option<Seen>, node: &Arc<Node>) -> Reply {
     loop {
         step = match step {
@@ -98,7 +98,7 @@ async fn by_and_by(mut step: Step, mut budget: Budget, seen: Option<Seen>, node:
 }
 
 impl Gather {
-    /// Carries a step out; its reply goes where the command began.
+    /// Executes a command's first step. The reply goes to its slot in the outbox.
     pub fn start(step: Step, begun: InFlight, node: &Arc<Node>, worker: &WorkerRef) {
         Self::go_on(step, begun, Budget::of(node), node, worker);
     }
@@ -107,12 +107,12 @@ impl Gather {
     fn go_on(step: Step, begun: InFlight, budget: Budget, node: &Arc<Node>, worker: &WorkerRef) {
         match step {
             Step::Reply(reply) => begun.end(&[budget.finish(reply)], node),
-            // What channels a client follows it is told, whatever it wants answered.
+            // Subscription confirmations are sent even if replies are off.
             Step::Replies(replies) => {
                 let is_told = replies.iter().all(|reply| matches!(reply, Reply::Push(_)));
                 InFlight { is_heard: begun.is_heard || is_told, ..begun }.end(&replies, node);
             }
-            // How long it waits says nothing of how long it takes.
+            // Time spent blocked does not count as latency.
             Step::Wait(future) => {
                 let (is_heard, node, client) = (begun.is_heard, Arc::clone(node), Arc::clone(&begun.client));
                 let reply = async move {
@@ -129,7 +129,7 @@ impl Gather {
             Step::Ask(requests, finish) if requests.is_empty() => {
                 Self::go_on(finish(Vec::new(), node), begun, budget, node, worker);
             }
-            // What follows on the connection waits for it. Begun is begun, should the client go meanwhile.
+            // Later commands on the connection wait for it. It runs to its end even if the client disconnects.
             Step::Ask(requests, finish) if requests.len() > rounds::window(&requests) => {
                 let (outbox, slot, protocol) = (Rc::clone(&begun.outbox), begun.slot, begun.protocol);
                 let node = Arc::clone(node);
@@ -144,7 +144,7 @@ impl Gather {
                 if let Some(seen) = &begun.seen {
                     requests.iter_mut().for_each(|request| seen.demand(request));
                 }
-                // Most reads of a node that is alone: nothing is kept for an answer that is there already.
+                // Fast path for most reads on a single node: the answer is available at once.
                 if let [request] = requests.as_slice()
                     && let Some(answer) = worker.read_alone(request, begun.now)
                 {
@@ -172,7 +172,7 @@ impl Gather {
         }
     }
 
-    /// One answer has come.
+    /// Stores one answer, and continues the command once all have arrived.
     pub fn accept(self: Rc<Self>, place: usize, answer: Answer, worker: &WorkerRef) {
         if let Some((seen, partitions)) = &self.seen {
             seen.learn(partitions[place], &answer);
@@ -189,9 +189,9 @@ impl Gather {
             let (next, budget) = (finish(answers, &self.node), self.budget.next_round());
             let walks = next.asks_only(|operation| matches!(operation, Operation::Scan { .. }));
             if walks && begun.client.has_left() {
-                // Nobody reads what it would come to.
+                // No client would read the result.
             } else if walks || next.asks_only(|operation| matches!(operation, Operation::Write(Write::Clear))) {
-                // A node that is alone answers each round at once: others would wait until the last is over.
+                // A single node answers each round at once, so yield: other clients would wait for the last round.
                 let (node, worker) = (Arc::clone(&self.node), worker.clone());
                 tokio::task::spawn_local(async move {
                     tokio::task::yield_now().await;

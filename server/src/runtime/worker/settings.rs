@@ -29,7 +29,8 @@ pub(super) fn settings(node: &Node) -> Settings {
     }
 }
 
-/// What `retry-writes` means. A removal that is done twice could free a lock that somebody else was given in between.
+/// Maps `retry-writes` to a policy. A removal that executes twice could free a lock that another client took in
+/// between.
 fn repeats(retry_writes: u64, guards_locks: bool) -> RetryPolicy {
     match retry_writes {
         1 if !guards_locks => RetryPolicy::IfEnded,

@@ -14,14 +14,14 @@ use replica::{Batch, BatchSeq, DAMAGED, Store, StoreError, Visit, merge_scan, pr
 use crate::storage::disk::{Disk, Edits, Job};
 use crate::storage::engine::{Engine, EngineError, KeyRange};
 
-/// What one worker's cache of records may hold.
+/// The capacity of one worker's record cache.
 const CACHE_BYTES: u64 = 32 * 1024 * 1024;
 
 /// Larger records are not cached.
 const CACHED_RECORD_BYTES: usize = 4 * 1024;
 
-/// How many pieces of one worker are on their way at once; what comes meanwhile goes with the next piece. Two keep
-/// the disk busy; with more, every read would have to look through as many layers.
+/// The limit on one worker's pieces in flight; later edits join the next piece. Two keep the disk busy, and each
+/// further one would add a layer to every read.
 const PIECES_UNDER_WAY: usize = 2;
 
 type Cache = quick_cache::unsync::Cache<Vec<u8>, Option<Vec<u8>>, Weigh, foldhash::quality::RandomState>;
@@ -40,7 +40,7 @@ impl quick_cache::Weighter<Vec<u8>, Option<Vec<u8>>> for Weigh {
     }
 }
 
-/// What an edit takes.
+/// Returns the size of an edit.
 fn size(key: &[u8], edit: Option<&Vec<u8>>) -> usize {
     key.len() + edit.map_or(0, Vec::len)
 }
@@ -50,7 +50,7 @@ fn is_cached(key: &[u8]) -> bool {
     matches!(key.first(), Some(b'K' | b'C'))
 }
 
-/// What a worker has written, on its way to the disk.
+/// A worker's staged edits, ready for the disk thread.
 #[must_use = "the pieces of a worker are submitted, all and in their order"]
 pub struct Piece {
     job: Job,
@@ -58,32 +58,32 @@ pub struct Piece {
 }
 
 impl Piece {
-    /// Hands it to the thread that writes.
+    /// Submits it to the disk thread.
     pub fn submit(self) {
-        // The writer ends only with the process.
+        // The writer exits only with the process.
         let _ = self.to.send(self.job);
     }
 }
 
-/// The records as one worker sees them: what it has written and what the database has.
+/// The records as one worker sees them: its own edits above the database.
 pub struct DiskView {
     worker: usize,
     disk: Disk,
     staged: Edits,
     staged_seq: BatchSeq,
     staged_bytes: usize,
-    /// What is on its way, with its size.
+    /// The pieces in flight, with their sizes.
     layers: VecDeque<(BatchSeq, Arc<Edits>, usize)>,
     cache: RefCell<Cache>,
 }
 
 impl DiskView {
-    /// Takes a batch: visible at once, and part of the [next piece](DiskView::next_piece).
+    /// Stages a batch. It is visible at once, and part of the [next piece](DiskView::next_piece).
     pub fn stage(&mut self, batch: Batch) {
         self.staged_seq = batch.seq;
         let cache = self.cache.get_mut();
         for (key, edit) in batch.edits.iter().filter(|(key, _)| is_cached(key)) {
-            // What nobody has looked at is not there, and need not be.
+            // Update only records that are already cached.
             if edit.as_ref().is_some_and(|record| record.len() > CACHED_RECORD_BYTES) {
                 cache.remove(key);
             } else if let Some(mut known) = cache.get_mut(key) {
@@ -102,25 +102,25 @@ impl DiskView {
         }
     }
 
-    /// How many bytes are yet to be handed to it.
+    /// Returns the bytes that are staged and not yet submitted.
     pub fn staged_bytes(&self) -> usize {
         self.staged_bytes
     }
 
-    /// How many bytes wait for the disk.
+    /// Returns the bytes that are staged or in flight.
     pub fn backlog_bytes(&self) -> usize {
         self.staged_bytes + self.layers.iter().map(|(.., bytes)| bytes).sum::<usize>()
     }
 
-    /// Everything staged, for the disk, unless enough is on its way: then it follows when that is written. A second
-    /// piece goes once it is as large as the first: many little ones would each cost a sync.
+    /// Takes all staged edits for the disk, unless enough is in flight. A second piece goes only once it is as large as
+    /// the first, because each small piece would cost a sync.
     pub fn next_piece(&mut self) -> Option<Piece> {
         let is_as_large = |(.., bytes): &(BatchSeq, Arc<Edits>, usize)| self.staged_bytes >= *bytes;
         let is_due = self.layers.len() < PIECES_UNDER_WAY && self.layers.iter().all(is_as_large);
         if is_due { self.rest() } else { None }
     }
 
-    /// The same, however much is on its way.
+    /// Takes all staged edits, however much is in flight.
     pub fn rest(&mut self) -> Option<Piece> {
         if self.staged.is_empty() {
             return None;
@@ -131,7 +131,7 @@ impl DiskView {
         Some(Piece { job: Job::Batch { worker: self.worker, seq, edits, size_bytes }, to: self.disk.jobs.clone() })
     }
 
-    /// Batches up to this one are in the database now.
+    /// Drops the layers up to this batch, which are in the database now.
     pub fn readable(&mut self, upto: BatchSeq) {
         while self.layers.front().is_some_and(|(seq, ..)| *seq <= upto) {
             self.layers.pop_front();
@@ -142,8 +142,7 @@ impl DiskView {
         self.layers.iter().map(|(_, edits, _)| edits.as_ref()).chain(std::iter::once(&self.staged))
     }
 
-    /// What lies above the database between two keys, the newest edit of each record: looked at only as far as it is
-    /// asked for.
+    /// Iterates lazily over the newest edit of each record in a range of the layers.
     fn above_within<'v>(&'v self, range: KeyRange<'_>, order: Ordering) -> Layered<'v> {
         let layers = self.above().rev().map(|edits| {
             let within = edits.range::<[u8], _>(range).map(|(key, edit)| (key.as_slice(), edit.as_deref()));
@@ -166,7 +165,7 @@ impl Store for DiskView {
         }
         let found = match self.disk.records.get(key) {
             Err(why @ EngineError::Damaged(_)) => {
-                tracing::error!("{why}; other owners are asked, if there are any");
+                tracing::error!("{why}; reading from other owners, if there are any");
                 Some(DAMAGED.to_vec())
             }
             found => found?,
@@ -229,12 +228,12 @@ fn range<'k>(from: &'k [u8], before: Option<&'k [u8]>) -> Option<KeyRange<'k>> {
 }
 
 impl Disk {
-    /// The records as the replicas read them, with nobody who writes.
+    /// Creates a read-only view, without a writer thread.
     pub(crate) fn reading(records: Arc<dyn Engine>) -> DiskView {
         Self { records, jobs: channel().0, syncs: Arc::default() }.view(0)
     }
 
-    /// The view one worker has.
+    /// Creates a worker's view.
     #[must_use]
     pub fn view(&self, worker: usize) -> DiskView {
         DiskView {

@@ -14,20 +14,20 @@ use crate::telemetry::latency::Histogram;
 /// How often `--durability interval` syncs.
 const INTERVAL: Duration = Duration::from_secs(1);
 
-/// How many bytes of records one batch takes at most.
+/// The size at which a batch stops taking more jobs.
 const BATCH_BYTES: usize = 32 * 1024 * 1024;
 
-/// How often a batch is written at most where no answer waits for the disk: what comes meanwhile goes together.
+/// The minimum time between batches when no reply waits for the disk, so that edits accumulate.
 pub(super) const PACE: Duration = Duration::from_millis(2);
 
-/// The same after a batch of many small records. Records go into an engine in their order, and the closer they stand to
-/// each other the less of it is read from memory: ten times as many at once cost each a third less.
+/// The minimum time after a batch of many small records. Records enter an engine in key order, and denser keys touch
+/// less memory: ten times as many at once cost a third less each.
 pub(super) const BUSY_PACE: Duration = Duration::from_millis(20);
 
-/// So many are many,
+/// The number of records from which `BUSY_PACE` applies.
 const BUSY_RECORDS: usize = 64;
 
-/// and with so many bytes more at once would save little.
+/// The batch size from which larger batches would save little.
 const BUSY_UPTO_BYTES: usize = 1024 * 1024;
 
 /// The disk thread.
@@ -35,9 +35,9 @@ pub(super) struct Writer {
     pub(super) records: Arc<dyn Engine>,
     pub(super) durability: Durability,
     pub(super) on_progress: OnProgress,
-    /// Per worker, what is in the database and not yet synced.
+    /// Per worker, the last batch that is written but not synced.
     pub(super) unsynced: BTreeMap<usize, BatchSeq>,
-    /// Are there records of the node's own that are not?
+    /// Whether some of the node's own records are not synced.
     pub(super) has_unsynced_records: bool,
     pub(super) syncs: Arc<Histogram>,
 }
@@ -65,7 +65,7 @@ impl Writer {
         }
     }
 
-    /// Writes the job and everything that waits behind it as one batch; says how long after it the next is best begun.
+    /// Writes a job and those queued behind it as one batch. Returns the preferred delay before the next.
     pub(super) fn write(&mut self, first: Job, queue: &Receiver<Job>) -> Duration {
         let (mut batches, mut own, mut waiting, mut bytes) = (Vec::new(), Edits::new(), Vec::new(), 0);
         let mut reached: BTreeMap<usize, BatchSeq> = BTreeMap::new();
@@ -100,7 +100,7 @@ impl Writer {
             (self.on_progress)(worker, progress);
         }
         for done in waiting {
-            // Whoever waited may be gone.
+            // The caller may be gone.
             let _ = done.send(());
         }
         let records: usize = batches.iter().map(|edits| edits.len()).sum();

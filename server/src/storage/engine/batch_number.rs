@@ -1,29 +1,29 @@
-//! The number of a batch, written with it: one record that every batch puts.
+//! The batch number: one record that every batch overwrites.
 //!
 //! ```text
 //! 'N' "/batch" -> version:1 store:8 number:8 place:8 synced:8 crc:4      big-endian; crc as of every record
 //! ```
-//! Numbers have no gaps, so a batch that is missing between others is missed. `place` is what the engine's journal
-//! could at least have counted the batch as: fjall's checksums do not cover its own count, and a batch with another
-//! count would be taken for an older one. `store` is drawn when the records are made: bytes a client has sent are not
-//! taken for a batch of ours.
+//! Numbers have no gaps, so a missing batch is detected. `place` is a lower bound for the batch's sequence number in
+//! the engine's journal: fjall's checksums do not cover that number, and a batch with a wrong one could pass for an
+//! older batch. `store` is a random id chosen when the records are created, so that client data cannot pass for a
+//! batch.
 
 use std::fmt;
 
 use crate::storage::engine::envelope;
 
-/// Where it stands.
+/// The record's key.
 pub(super) const NOTE: &[u8] = b"N/batch";
 const VERSION: u8 = 1;
 
-/// What a batch says of itself.
+/// The metadata that a batch stores about itself.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Note {
-    /// Whose batch it is.
+    /// The id of its store.
     pub(super) store: u64,
-    /// Which one.
+    /// The batch number.
     pub(super) number: u64,
-    /// The least the engine's journal can have counted it as.
+    /// A lower bound for its journal sequence number.
     pub(super) place: u64,
     /// The last batch that was synced before this was written.
     pub(super) synced: u64,
@@ -39,7 +39,7 @@ impl Note {
         out
     }
 
-    /// The note in a record as an engine keeps it; nothing if it is none.
+    /// Decodes a stored record. Returns `None` if it is not a valid note.
     pub(super) fn unseal(record: &[u8]) -> Option<Self> {
         let (version, numbers) = envelope::unseal(NOTE, record)?.split_first()?;
         let (numbers, rest) = numbers.as_chunks::<8>();
@@ -49,7 +49,7 @@ impl Note {
     }
 }
 
-/// Numbers of batches that are gone.
+/// A range of missing batch numbers.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Missing {
     first: u64,
@@ -57,7 +57,7 @@ pub(super) struct Missing {
 }
 
 impl Missing {
-    /// Those behind one that is there, up to another.
+    /// The batches after `there`, up to and including `last`.
     pub(super) fn between(there: u64, last: u64) -> Self {
         Self { first: there + 1, last }
     }

@@ -1,4 +1,4 @@
-//! An engine whose every record is checked, and whose batches are counted.
+//! An engine wrapper that checksums every record and numbers every batch.
 
 use std::ops::ControlFlow;
 use std::path::{Path, PathBuf};
@@ -10,10 +10,10 @@ use crate::storage::engine::{
     EVERYTHING, Edits, Engine, EngineError, KeyRange, Pace, Sync, VisitRecord, envelope, is_full,
 };
 
-/// How much room is made for the records of a batch to begin with.
+/// The initial buffer size for a batch's records.
 const BATCH_BYTES: usize = 64 * 1024;
 
-/// The number of the last batch, under a lock for as long as the next one is written.
+/// The number of the last batch, locked while the next one is written.
 struct Last(u64);
 
 pub(super) struct Checked {
@@ -28,7 +28,7 @@ impl Checked {
     /// Puts an engine behind checks.
     ///
     /// # Errors
-    /// [`EngineError::Damaged`] if its last batch is not the one that is owed.
+    /// [`EngineError::Damaged`] if its last batch is older than the high-water mark.
     pub(super) fn open(raw: Box<dyn Engine>, ledger: HighWater, folder: &Path) -> Result<Self, EngineError> {
         let entry = ledger.entry();
         let owed = if raw.wants_syncs() { entry.synced } else { entry.owed() };
@@ -39,7 +39,7 @@ impl Checked {
             None => Note::default(),
         };
         if note.number < owed {
-            let why = format!("the last batch that is there is {}, and {owed} was written", note.number);
+            let why = format!("the last stored batch is {}, but batch {owed} was written", note.number);
             return Err(EngineError::Damaged(why));
         }
         ledger.begin(note.number)?;
@@ -47,8 +47,8 @@ impl Checked {
         Ok(Self { raw, ledger, folder, store: entry.store, last: Mutex::new(Last(note.number)) })
     }
 
-    /// Reads every record, in order and by itself: filters by which an engine looks up single records are read only
-    /// then. While the records are opened, that is: with somebody who writes, a look within a walk could wait for ever.
+    /// Reads every record, both by scan and by lookup, because only lookups read an engine's filters. Call it only
+    /// while opening: with a concurrent writer, a lookup inside a scan could deadlock.
     ///
     /// # Errors
     /// [`EngineError::Damaged`] if one cannot be read.
@@ -62,17 +62,17 @@ impl Checked {
         Ok(self.ledger.change(|entry| entry.is_suspect = false)?)
     }
 
-    /// Sees to it that all is read at the next opening, if this is damage.
+    /// If the error is damage, marks the store so that the next open reads everything.
     fn noted(&self, error: EngineError) -> EngineError {
         if matches!(error, EngineError::Damaged(_)) && !self.ledger.entry().is_suspect {
-            tracing::error!("{error}; what stands beside it may be damaged too: restart the node, and it is mended");
-            // If that cannot be written, the damage is met again.
+            tracing::error!("{error}; neighbouring records may be damaged too: restart the node to repair them");
+            // If the mark cannot be written, the damage will be found again.
             let _ = self.ledger.change(|entry| entry.is_suspect = true);
         }
         error
     }
 
-    /// Says it if there is no space: engines do not always.
+    /// Reports a full disk as such, which engines do not always do.
     fn explained(&self, error: EngineError) -> EngineError {
         let error = match error {
             EngineError::Failed(why) => is_full(&self.folder).unwrap_or(EngineError::Failed(why)),
@@ -161,7 +161,7 @@ impl Engine for Checked {
     }
 }
 
-/// Edits with their records sealed, all in one piece of memory.
+/// Edits whose checksummed records share one buffer.
 #[derive(Default)]
 struct Batch<'k> {
     records: Vec<u8>,

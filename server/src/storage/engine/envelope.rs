@@ -1,10 +1,9 @@
-//! What every record is put into before an engine gets it, so that another value than the one that was written is never
-//! taken for it, whatever the engine looks at.
+//! The checksum appended to every record, so that a damaged value is detected whatever the engine itself checks.
 //!
 //! ```text
 //! value | crc32(key value):4        little-endian
 //! ```
-//! The key is under the checksum as well: a value that has come under another key is none.
+//! The checksum also covers the key, so a value stored under the wrong key is rejected.
 
 const CHECKSUM_BYTES: usize = 4;
 
@@ -15,13 +14,13 @@ fn checksum(key: &[u8], value: &[u8]) -> [u8; CHECKSUM_BYTES] {
     hasher.finalize().to_le_bytes()
 }
 
-/// Appends the record as an engine keeps it.
+/// Appends the value and its checksum.
 pub(super) fn seal(key: &[u8], value: &[u8], out: &mut Vec<u8>) {
     out.extend_from_slice(value);
     out.extend_from_slice(&checksum(key, value));
 }
 
-/// The value of a kept record; nothing if it is not what was written.
+/// Returns the value of a stored record, or `None` if its checksum does not match.
 pub(super) fn unseal<'r>(key: &[u8], record: &'r [u8]) -> Option<&'r [u8]> {
     let (value, kept) = record.split_last_chunk()?;
     (*kept == checksum(key, value)).then_some(value)

@@ -1,11 +1,10 @@
 //! [fjall](https://docs.rs/fjall): a log-structured merge tree with a journal.
 //!
-//! What soon changes again or goes is kept apart ([`HotRecords`]), so that the tree sees a fourth of the edits of a
+//! Short-lived records are kept apart ([`HotRecords`]), so that the tree sees only a quarter of the edits of a
 //! cluster's writes.
 //!
-//! Blocks of tables are under checksums that fjall looks at whenever it reads one. Two things it does not look at
-//! itself, and
-//! [`check`] does before it opens: its journals ([`Journals`]), and its manifests ([`Manifest`]).
+//! fjall verifies a table block's checksum at every read. It does not verify its journals ([`Journals`]) or manifests
+//! ([`Manifest`]), so [`check`] does that before opening.
 
 mod hot_records;
 mod journal;
@@ -34,23 +33,21 @@ use crate::storage::engine::fjall::rescue::KEYSPACE;
 use crate::storage::engine::high_water::Entry;
 use crate::storage::engine::{Edits, Engine, EngineError, KeyRange, Pace, Sync, VisitRecord, gone, is_of_the_system};
 
-/// What the tree has in memory before it goes into a table; while that is written there is as much again.
-/// A third of it makes writes that wait for the disk a sixth quicker, as less is searched; and three nodes a fifteenth
-/// slower, and one with values of 1 KiB a tenth, as more tables are written.
+/// The memtable size; a flush holds as much again. A third of this makes synced writes a sixth faster, because less is
+/// searched. But it writes more tables, which makes three nodes a fifteenth slower, and one node with 1 KiB values a
+/// tenth slower.
 const MEMORY_BYTES: u64 = 24 * 1024 * 1024;
 
-/// A value is large from so much on. A file of this name says that there has been one.
+/// The size from which a value is large. The file `LARGE` records that one was written.
 const LARGE_BYTES: usize = 512 * 1024;
 const LARGE: &str = "large";
-/// What fjall keeps of tables in memory: this, or so much for each share of its cache if there are large values. What is
-/// larger than a share is never kept, and each look for a record that is not there reads the block where it would be. So the
-/// tree is opened anew once there is the first large one. The stories: beside a value of 4 MB each look read 4 MB, and a node
-/// with ten of them read 300 GB at its start, and answered nobody; beside five values of 12 MB a count of 3,000 keys took
-/// 19 s, until the next start.
+/// The block cache size: this, or `LARGE_SHARE_BYTES` per shard if there are large values. A block larger than a shard
+/// is never cached, and every lookup of an absent record reads the block where it would be. Beside a 4 MB value, each
+/// such lookup would read 4 MB. So the tree is reopened after the first large value.
 const CACHE_BYTES: u64 = 32 * 1024 * 1024;
 const LARGE_SHARE_BYTES: u64 = 34 * 1024 * 1024;
 
-/// Fjall's cache has four shares for each processor, and no more than 256.
+/// Returns the cache size. fjall's cache has four shards per processor, and at most 256.
 fn cache_bytes(has_large: bool) -> u64 {
     let processors = std::thread::available_parallelism().map_or(1, usize::from);
     let shares = (processors * 4).next_power_of_two().min(256) as u64;
@@ -58,7 +55,7 @@ fn cache_bytes(has_large: bool) -> u64 {
 }
 
 pub(super) struct Fjall {
-    /// Nothing if it could not be opened again.
+    /// `None` if reopening failed.
     tree: RwLock<Option<Tree>>,
     recent: RwLock<HotRecords>,
     ahead: Mutex<Preallocator>,
@@ -81,10 +78,10 @@ impl Tree {
     }
 }
 
-/// So many recent words are copied at once for a scan.
+/// The number of hot records copied at once for a scan.
 const PAGE_WORDS: usize = 128;
 
-/// What becomes of damage that an opening meets.
+/// A callback that tolerates or returns the damage found while opening.
 pub(super) type OnDamage<'a> = dyn FnMut(EngineError) -> Result<(), EngineError> + 'a;
 
 impl Fjall {
@@ -92,7 +89,7 @@ impl Fjall {
         Self::open_despite(path, &mut Err)
     }
 
-    /// The same, with what can be read of recent records if the damage is borne.
+    /// Opens the store, keeping the readable hot records if `on_damage` tolerates the damage.
     ///
     /// # Errors
     /// As [`Fjall::open`], and those of `on_damage`.
@@ -132,7 +129,7 @@ impl Fjall {
     }
 }
 
-/// Reads the groups there are, from both ends if one cannot be got at.
+/// Reads the groups of hot records, from both ends if one is unreadable.
 fn read_recent(records: &Keyspace, on_damage: &mut OnDamage<'_>) -> Result<HotRecords, EngineError> {
     let (mut groups, mut is_whole) = (BTreeMap::new(), true);
     for item in records.prefix(GROUPS) {
@@ -157,7 +154,7 @@ fn read_recent(records: &Keyspace, on_damage: &mut OnDamage<'_>) -> Result<HotRe
     Ok(recent)
 }
 
-/// What does not open is damaged, unless it is the system that fails.
+/// Classifies a failure to open as damage, unless it is the system's.
 fn opening(error: fjall::Error) -> EngineError {
     let is_of_the_system = match &error {
         fjall::Error::Io(why) | fjall::Error::Storage(fjall::LsmError::Io(why)) => is_of_the_system(why),
@@ -180,13 +177,13 @@ fn failed(error: fjall::Error) -> EngineError {
     }
 }
 
-/// Looks at what fjall does not look at, before it changes anything; cuts a torn last write off.
+/// Verifies what fjall does not, before fjall changes anything, and truncates a torn last write.
 ///
 /// # Errors
 /// [`EngineError::Damaged`] says what is missing.
 pub(super) fn check(path: &Path, entry: &Entry) -> Result<(), EngineError> {
     if !path.join("version").exists() {
-        // It never came to the first record.
+        // No record was ever written.
         return if entry.written == 0 { Ok(()) } else { Err(gone()) };
     }
     for keyspace in std::fs::read_dir(path.join("keyspaces"))? {
@@ -197,7 +194,7 @@ pub(super) fn check(path: &Path, entry: &Entry) -> Result<(), EngineError> {
         return Err(EngineError::Damaged(why));
     }
     journals.cut_torn()?;
-    // The ledger may be behind by a second after a power loss: it does not know of every table.
+    // After a power loss the high-water mark may be a second behind, so check for tables too.
     let is_new =
         entry.written == 0 && Manifest::of(&path.join(KEYSPACE)).tables().is_ok_and(|tables| tables.is_empty());
     if is_new { journals.remove_unused() } else { Ok(()) }
@@ -229,7 +226,7 @@ impl Engine for Fjall {
     }
 
     fn scan(&self, range: KeyRange<'_>, visit: &mut VisitRecord<'_>) -> Result<(), EngineError> {
-        // By pages: whoever looks at the first of many need not have all of them copied.
+        // Scan in pages, so that a caller that stops early does not copy all hot records.
         let (mut from, mut is_over) = (range.0.map(<[u8]>::to_vec), false);
         while !is_over {
             let begin = from.as_ref().map(Vec::as_slice);
@@ -284,7 +281,7 @@ impl Engine for Fjall {
             Some(last) => scrub(&self.folder, &last, in_tables, pace),
             None => Ok(()),
         };
-        // If the journal of the last batch has gone, the first one that is met may be in the writing. Damage stays.
+        // If the last batch's journal is gone, the first batch found may be half written. Real damage fails again.
         read().or_else(|_| read())
     }
 
@@ -294,7 +291,7 @@ impl Engine for Fjall {
 }
 
 impl Fjall {
-    /// Says whether there was a large value among it.
+    /// Writes a batch and returns whether it had a large value.
     fn write_to(&self, tree: &Tree, edits: &mut Edits<'_>, sync: Sync) -> Result<bool, EngineError> {
         let mode = if sync == Sync::Disk { PersistMode::SyncData } else { PersistMode::Buffer };
         let (mut batch, mut bytes) = (tree.database.batch().durability(Some(mode)), BATCH_BYTES);
@@ -324,7 +321,7 @@ impl Fjall {
         ahead.expect(bytes as u64, sync == Sync::Disk);
         batch.commit().map_err(failed)?;
         drop(ahead);
-        // In the tree first: who looks meanwhile finds it in one place or the other.
+        // Forget them only after they are in the tree, so that a concurrent reader finds them in one or the other.
         self.recent_mut().forget(&overdue);
         Ok(has_large)
     }

@@ -1,14 +1,13 @@
-//! How far the numbers of batches have come, in a file beside the engine's own: an end of the records that is gone is
-//! missed by it.
+//! The high-water mark of batch numbers, in the file `ledger` beside the engine's own. It reveals a lost tail of the
+//! records.
 //!
 //! ```text
 //! two slots, at 0 and 4096, written in turn:
 //! "dtlg" version:1 suspect:1 store:8 turn:8 written:8 synced:8 place:8 boot:16 crc32:4      big-endian
 //! ```
-//! It is written after each batch and so is never ahead of the records; it is behind them by a batch if the process was
-//! killed in between, and by up to a second's batches after a power loss, for it is synced that seldom. What was only
-//! handed to the operating system counts as long as that runs (`boot` is the kernel's name for one run of it);
-//! afterwards, what was synced.
+//! It is written after each batch, so it is never ahead of the records. It is one batch behind if the process was
+//! killed in between, and up to a second behind after a power loss, because it is synced once a second. Unsynced
+//! batches must be present until the machine reboots (`boot` is the kernel's boot id); after that, only synced ones.
 
 use std::fs::File;
 use std::io::{self, Read as _};
@@ -21,35 +20,34 @@ use crate::error::Error;
 use crate::storage::engine::batch_number::NOTE;
 
 const MAGIC: &[u8; 4] = b"dtlg";
-/// 1 was before there were groups of recent records, and is read as well.
+/// Version 1 predates groups of hot records, and is still read.
 const VERSION: u8 = 2;
 const SLOT_BYTES: u64 = 4096;
 const ENTRY_BYTES: usize = 4 + 2 + 5 * 8 + 16 + 4;
-/// How much of the records is read at once.
+/// The read size when searching the records.
 const PIECE_BYTES: u64 = 1024 * 1024;
-/// How often it is synced.
+/// The sync period of the file.
 const INTERVAL: Duration = Duration::from_secs(1);
 
-/// What it says.
+/// The contents of the file.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Entry {
-    /// Which records it belongs to.
+    /// The id of its store.
     pub(super) store: u64,
     /// The last batch that was written.
     pub(super) written: u64,
     /// The last batch that was synced.
     pub(super) synced: u64,
-    /// What the engine's journal counts a batch as that is written after the last one, at least.
+    /// A lower bound for the next batch's journal sequence number.
     pub(super) place: u64,
-    /// Was a damaged record met?
+    /// Whether a damaged record was found.
     pub(super) is_suspect: bool,
-    /// The run of the operating system in which it was written.
+    /// The kernel's boot id when it was written.
     pub(super) boot: [u8; 16],
 }
 
 impl Entry {
-    /// The batch up to which everything must be there, with an engine that has handed the operating system what it has
-    /// written.
+    /// Returns the last batch that must be present, for an engine that passes every write to the operating system.
     pub(super) fn owed(&self) -> u64 {
         if self.boot != [0; 16] && self.boot == boot() { self.written } else { self.synced }
     }
@@ -83,13 +81,13 @@ impl Entry {
     }
 }
 
-/// Why a slot says nothing.
+/// The reason a slot is unusable.
 enum Unreadable {
     Damaged,
     OtherVersion,
 }
 
-/// What the kernel calls its current run; nothing is remembered as handed over where it does not say.
+/// Returns the kernel's boot id, or zeros if there is none. Then only synced batches are required.
 fn boot() -> [u8; 16] {
     let name = std::fs::read_to_string("/proc/sys/kernel/random/boot_id").unwrap_or_default();
     uuid::Uuid::parse_str(name.trim()).map_or([0; 16], uuid::Uuid::into_bytes)
@@ -108,14 +106,14 @@ struct State {
 }
 
 impl HighWater {
-    /// The one of records that do not exist yet.
+    /// Creates the file for a new store.
     ///
     /// # Errors
     /// [`Error::Directory`] if it cannot be made.
     pub(super) fn create(records: &Path) -> Result<Self, Error> {
         let made = || -> io::Result<Self> {
             std::fs::create_dir_all(records)?;
-            // Under its name only when it is whole: records without one are refused.
+            // Rename it only when complete: a store without this file is refused.
             let (path, draft) = (records.join("ledger"), records.join("ledger.new"));
             let file = File::options().create(true).truncate(true).read(true).write(true).open(&draft)?;
             let entry = Entry { store: uuid::Uuid::new_v4().as_u64_pair().0, boot: boot(), ..Entry::default() };
@@ -132,16 +130,17 @@ impl HighWater {
         made().map_err(|why| Error::Directory(records.to_owned(), why))
     }
 
-    /// The one of existing records.
+    /// Opens the file of an existing store.
     ///
     /// # Errors
-    /// [`Error::OtherVersion`] if there is none, or one of another release; [`Error::DamagedData`] if it cannot be read.
+    /// [`Error::OtherVersion`] if it is missing or from another release; [`Error::DamagedData`] if it is unreadable.
     pub(super) fn open(records: &Path) -> Result<Self, Error> {
         let path = records.join("ledger");
         let file = match File::options().read(true).write(true).open(&path) {
             Ok(file) => file,
             Err(why) if matches!(why.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory) => {
-                // A beginning that an earlier release has left, or an empty folder that cannot be replaced: a mount, a link.
+                // An earlier release's interrupted creation, or an empty folder that cannot be replaced: a mount or a
+                // link.
                 if only_drafts(records) {
                     return Self::create(records);
                 }
@@ -170,12 +169,12 @@ impl HighWater {
         }
     }
 
-    /// What it says now.
+    /// Returns the current entry.
     pub(super) fn entry(&self) -> Entry {
         self.state.lock().unwrap_or_else(PoisonError::into_inner).entry
     }
 
-    /// Changes what it says.
+    /// Changes the entry and writes it.
     ///
     /// # Errors
     /// If it cannot be written.
@@ -191,29 +190,29 @@ impl HighWater {
         Ok(())
     }
 
-    /// Remembers this run of the operating system, at an opening that has found everything there.
+    /// Records the current boot id, after an open that found every batch.
     ///
     /// # Errors
     /// If it cannot be written.
     pub(super) fn begin(&self, last: u64) -> io::Result<()> {
-        // Where the batch behind the last one stands is known of the last one written here only.
+        // The bound is valid only if `last` is the last batch recorded here.
         let place = |entry: &Entry| if entry.written == last { entry.place } else { u64::MAX };
         self.change(|entry| *entry = Entry { written: last, place: place(entry), boot: boot(), ..*entry })?;
         self.file.sync_data()
     }
 }
 
-/// Is there nothing but what an interrupted beginning has left?
+/// Returns whether the folder holds only the remains of an interrupted creation.
 fn only_drafts(records: &Path) -> bool {
     let is_draft = |entry: io::Result<std::fs::DirEntry>| entry.is_ok_and(|entry| entry.file_name() == "ledger.new");
     std::fs::read_dir(records).is_ok_and(|mut entries| entries.all(is_draft))
 }
 
-/// Do the records say of themselves which batches they are? Then there was a ledger.
+/// Returns whether the records contain batch numbers, in which case the file once existed.
 fn has_notes(records: &Path) -> bool {
     let has_one = |path: PathBuf| {
         let (mut file, mut bytes) = (File::open(path).ok()?, Vec::new());
-        // What stands across two pieces is found as well.
+        // Overlap the reads, to find a match that spans two.
         while file.by_ref().take(PIECE_BYTES).read_to_end(&mut bytes).ok()? > 0 {
             if bytes.windows(NOTE.len()).any(|window| window == NOTE) {
                 return Some(());

@@ -1,4 +1,4 @@
-//! Records in memory alone: what is written is gone with the process, and nothing can be torn, flipped or full.
+//! The in-memory engine. Its records are lost when the process exits.
 
 use std::collections::BTreeMap;
 use std::ops::{Bound, ControlFlow};
@@ -8,7 +8,7 @@ use crate::storage::engine::{Edits, Engine, EngineError, KeyRange, Sync, VisitRe
 
 type Records = BTreeMap<Vec<u8>, Vec<u8>>;
 
-/// A map under a lock: batches are written one after the other, while nobody looks.
+/// A map behind a read-write lock.
 #[derive(Default)]
 pub(super) struct Memory(RwLock<Records>);
 
@@ -18,7 +18,7 @@ impl Memory {
     }
 }
 
-/// A map panics where no key can be within.
+/// Returns whether a range is empty. `BTreeMap::range` panics on some of those.
 fn is_empty((from, upto): KeyRange<'_>) -> bool {
     match (from, upto) {
         (Bound::Included(from), Bound::Included(upto)) => from > upto,

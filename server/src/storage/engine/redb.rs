@@ -1,7 +1,7 @@
 //! [redb](https://docs.rs/redb): a copy-on-write B+ tree in one file, its pages under checksums.
 //!
-//! redb looks at those only after a crash: a changed page of keys would lead past records as if they were not there. So
-//! it is told to look at every page whenever the file is opened, which reads all of it.
+//! redb verifies those only after a crash, and a damaged page of keys would hide records. So every open checks every
+//! page, which reads the whole file.
 
 mod pages;
 
@@ -20,16 +20,16 @@ use crate::storage::engine::redb::pages::Pages;
 use crate::storage::engine::{Edits, Engine, EngineError, KeyRange, Pace, Sync, VisitRecord, is_of_the_system};
 
 const RECORDS: TableDefinition<'_, &[u8], &[u8]> = TableDefinition::new("records");
-/// What of the file may be held in memory.
+/// The cache size.
 const CACHE_BYTES: usize = 64 * 1024 * 1024;
 
 pub(super) struct Redb<D = Database> {
     database: D,
-    /// Not of a damaged file.
+    /// `None` for a damaged file.
     pages: Option<Pages>,
 }
 
-/// Where the file is below its folder.
+/// Returns the path of the database file in its folder.
 pub(super) fn file(folder: &Path) -> PathBuf {
     folder.join("data.redb")
 }
@@ -42,7 +42,7 @@ fn failed(error: impl Into<redb::Error>) -> EngineError {
     }
 }
 
-/// What does not open is damaged, unless it is the system that fails, or the file is in use.
+/// Classifies a failure to open as damage, unless it is the system's or the file is in use.
 fn opening(error: DatabaseError) -> EngineError {
     match error {
         DatabaseError::DatabaseAlreadyOpen => EngineError::Failed("another process has the records open".to_owned()),
@@ -58,8 +58,8 @@ fn opening(error: DatabaseError) -> EngineError {
 }
 
 impl Redb {
-    /// Looks at every page. redb goes back to the commit before the last if that is whole and the last is not: its
-    /// number shows it.
+    /// Opens the file and verifies every page. If the last commit is broken, redb falls back to the one before; the
+    /// batch number reveals that.
     pub(super) fn open(folder: &Path) -> Result<Self, EngineError> {
         std::fs::create_dir_all(folder)?;
         let mut builder = Database::builder();
@@ -150,19 +150,19 @@ impl Engine for Redb {
         self.pages.as_ref().map_or(Ok(()), |pages| pages.scrub(pace))
     }
 
-    /// Until then the file grows, and nothing of it survives even the end of the process.
+    /// Until a sync the file grows, and its writes do not survive even a process exit.
     fn wants_syncs(&self) -> bool {
         true
     }
 }
 
-/// Where the header of the file says whether it was closed.
+/// The offset of the header flags that say whether the file was closed.
 const FLAGS_AT: usize = 9;
-/// Was it not closed, or its last commit not synced?
+/// The flags for a file that was not closed, or whose last commit was not synced.
 const NEEDS_REPAIR: u8 = 2 | 8;
 
 impl Redb<ReadOnlyDatabase> {
-    /// Opens a damaged file for what can still be read of it, with no page looked at before; its header is changed.
+    /// Opens a damaged file for salvage, without verifying pages. Modifies its header.
     pub(super) fn open_unchecked(folder: &Path) -> Result<Self, EngineError> {
         let path = file(folder);
         let header = File::options().read(true).write(true).open(&path)?;
@@ -181,12 +181,12 @@ thread_local! {
     static IS_BORNE: Cell<bool> = const { Cell::new(false) };
 }
 
-/// Is a panic in this thread borne just now? Otherwise the process is to end with it.
+/// Returns whether this thread is catching panics. Otherwise a panic aborts the process.
 pub(super) fn bears_panic() -> bool {
     IS_BORNE.get()
 }
 
-/// redb panics over pages whose offsets lead out of them.
+/// Turns a panic into an error: redb panics on pages with out-of-range offsets.
 fn bearing_panics<T>(read: impl FnOnce() -> Result<T, EngineError>) -> Result<T, EngineError> {
     IS_BORNE.set(true);
     let outcome = catch_unwind(AssertUnwindSafe(read));
@@ -194,7 +194,7 @@ fn bearing_panics<T>(read: impl FnOnce() -> Result<T, EngineError>) -> Result<T,
     outcome.unwrap_or_else(|_| Err(EngineError::Damaged("redb cannot read a page".to_owned())))
 }
 
-/// But not those of whoever takes what was read, and writes it elsewhere.
+/// Suspends that for the caller's visitor, whose panics are real bugs.
 fn bearing_none<T>(take: impl FnOnce() -> T) -> T {
     IS_BORNE.set(false);
     let taken = take();
@@ -220,7 +220,7 @@ impl Engine for Redb<ReadOnlyDatabase> {
     }
 
     fn sync(&self) -> Result<(), EngineError> {
-        Err(EngineError::Failed("a damaged file is only read".to_owned()))
+        Err(EngineError::Failed("a damaged file is read-only".to_owned()))
     }
 
     fn wants_syncs(&self) -> bool {

@@ -1,11 +1,11 @@
-//! Damaged records set aside, and what can be read of them put into new ones.
+//! Sets damaged records aside and copies the readable ones into a new store.
 //!
 //! ```text
-//! records.mending   is written                         an interrupted one is begun again
-//! records.mended    everything in it is on disk        takes the place of `records`, if that is gone
-//! records.damaged-7 what was there before, as it was
+//! records.mending    being written          an interrupted repair starts over
+//! records.mended     complete and synced    replaces `records` once that is gone
+//! records.damaged-7  the old store, unchanged
 //! ```
-//! So that at any time one name or the other leads to a whole store, and the damaged one is never opened half.
+//! At any moment one of these names holds a complete store, and the damaged one is never half opened.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -23,30 +23,30 @@ use crate::storage::engine::salvage::{salvage, salvage_by_name};
 use crate::storage::engine::unreadable::{copy_through, remove};
 use crate::storage::engine::{Edits, Engine, EngineError, EngineKind, Loss, REFILLED, Sync, beside, open_raw, redb};
 
-/// How many bytes of records are written in one batch.
+/// The batch size when copying records.
 const BATCH_BYTES: usize = 1024 * 1024;
 
-/// What came of it.
+/// The result of a repair.
 pub struct Mended {
-    /// Where the damaged records are now; nowhere if there were none.
+    /// The new path of the damaged records, if there were any.
     pub aside: Option<PathBuf>,
-    /// What is lost.
+    /// The losses.
     pub loss: Loss,
 }
 
-/// Says which records are wanted, by their keys.
+/// A filter that selects records by key.
 pub type Wanted<'a> = dyn Fn(&[u8]) -> bool + 'a;
 
-/// Writes what belongs to mended records beside those that were kept.
+/// A callback that writes further records into the repaired store.
 pub type Complete<'a> = dyn Fn(&Arc<dyn Engine>, &mut Loss) -> Result<(), EngineError> + 'a;
 
-/// Sets the records aside, under this ending, and puts in their place those of them that are whole and wanted, and what
-/// `complete` writes. Nothing is read of the damaged records if none are wanted. Those in their place say from the
-/// beginning whether other nodes fill them.
+/// Renames the records with the suffix `ending`, and replaces them with the intact, wanted ones plus what `complete`
+/// writes. The damaged records are not read if none are wanted. With `is_refilled`, the new store is marked as being
+/// bootstrapped before it takes their place.
 ///
 /// # Errors
-/// If the new ones cannot be written, or nothing at all can be read of the old ones and some are wanted: the old are
-/// left where they are then.
+/// If the new store cannot be written, or records are wanted and the old store is wholly unreadable. The old store then
+/// stays in place.
 pub fn mend(
     kind: EngineKind,
     directory: &Path,
@@ -56,7 +56,7 @@ pub fn mend(
     is_refilled: bool,
 ) -> Result<Mended, Error> {
     let Some(path) = kind.path(directory) else {
-        let why = "records in memory are gone with the process, and cannot be mended".to_owned();
+        let why = "in-memory records cannot be repaired".to_owned();
         return Err(Error::of_records(directory, EngineError::Failed(why)));
     };
     let (mending, mended, scratch) = (beside(&path, ".mending"), beside(&path, ".mended"), beside(&path, ".scratch"));
@@ -94,7 +94,7 @@ pub fn mend(
     Ok(Mended { aside: exchange().map_err(io_failed)?, loss })
 }
 
-/// Brings a mending to its end that was interrupted between two names.
+/// Completes a repair that was interrupted between two renames.
 pub(super) fn finish(path: &Path) -> Result<(), Error> {
     let mended = beside(path, ".mended");
     if !mended.exists() {
@@ -104,7 +104,7 @@ pub(super) fn finish(path: &Path) -> Result<(), Error> {
     done.map_err(|why| Error::of_records(path, EngineError::from(why)))
 }
 
-/// The damaged records in a copy, in which the engine may do what it likes; and their tables, if it has any.
+/// Opens a scratch copy of the damaged records, which the engine may modify. Also returns their tables, if any.
 fn lay_out(
     kind: EngineKind,
     path: &Path,
@@ -126,7 +126,7 @@ fn lay_out(
     }
 }
 
-/// Notes batches that are missing at the end: an engine may have gone back before them.
+/// Records the batches missing at the end: an engine may have rolled back past them.
 fn note_end(path: &Path, old: &dyn Engine, loss: &mut Loss) -> Result<(), EngineError> {
     let entry = HighWater::open(path).map_or_else(|_| Entry::default(), |ledger| ledger.entry());
     let owed = if old.wants_syncs() { entry.synced } else { entry.owed() };

@@ -1,8 +1,7 @@
-//! What can be read of damaged records, and what cannot.
+//! Reads the intact records of a damaged store, and reports the losses.
 //!
-//! A record that does not match its checksum is left out. Where an engine cannot go on at all (a block of records is
-//! gone), the walk goes on behind: the next key from which it can is found by halving, between places that are read by
-//! the trial.
+//! A record with a bad checksum is skipped. If a scan fails altogether, as on a lost block, it resumes at the next
+//! readable key, which is found by bisection.
 
 use std::fmt;
 use std::ops::{Bound, ControlFlow};
@@ -10,14 +9,14 @@ use std::ops::{Bound, ControlFlow};
 use crate::storage::engine::batch_number::NOTE;
 use crate::storage::engine::{Engine, EngineError, envelope};
 
-/// So many ranges are named.
+/// The maximum number of ranges in a report.
 const NAMED: usize = 20;
-/// So many keys are remembered.
+/// The maximum number of lost keys that are remembered.
 const KEYS: usize = 10_000;
-/// Keys differ within so many bytes behind what they share with the last one that was read.
+/// The bisection's precision: this many bytes after the common prefix.
 const STEP_BYTES: usize = 16;
 
-/// What is lost, as far as it shows.
+/// The detected losses of a repair.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Loss {
     /// Records that were read and kept.
@@ -28,12 +27,12 @@ pub struct Loss {
     pub keys: Vec<Vec<u8>>,
     /// Ranges of keys that cannot be read, without their ends.
     pub ranges: Vec<(Vec<u8>, Vec<u8>)>,
-    /// What is lost beside, in words.
+    /// Descriptions of other losses.
     pub other: Vec<String>,
 }
 
 impl Loss {
-    /// Is nothing lost?
+    /// Returns whether nothing was lost.
     #[must_use]
     pub fn is_nothing(&self) -> bool {
         self.records == 0 && self.ranges.is_empty() && self.other.is_empty()
@@ -50,13 +49,13 @@ impl fmt::Display for Loss {
             what.push(format!("the records between {} and {}", from.escape_ascii(), upto.escape_ascii()));
         }
         if self.ranges.len() > NAMED {
-            what.push(format!("{} ranges more", self.ranges.len() - NAMED));
+            what.push(format!("{} more ranges", self.ranges.len() - NAMED));
         }
         if what.is_empty() { f.write_str("nothing") } else { f.write_str(&what.join("; ")) }
     }
 }
 
-/// Hands over every record that is whole, and notes what is not.
+/// Passes every intact record to `keep`, and adds the others to `loss`.
 ///
 /// # Errors
 /// Those of `keep`.
@@ -100,12 +99,12 @@ pub(super) fn salvage(
     }
     let gone = from.count().unwrap_or(0).saturating_sub(seen);
     if gone > 0 {
-        loss.other.push(format!("{gone} records that stood in damaged pages"));
+        loss.other.push(format!("{gone} records in damaged pages"));
     }
     Ok(())
 }
 
-/// Hands over those of these records that are whole, and names the others.
+/// Looks up these keys, passes the intact records to `keep`, and adds the others to `loss`.
 ///
 /// # Errors
 /// Those of `keep`.
@@ -138,8 +137,8 @@ pub(super) fn salvage_by_name(
 /// Called with a key, and its value if the record is whole.
 type VisitValue<'a> = dyn FnMut(&[u8], Option<&[u8]>) -> ControlFlow<()> + 'a;
 
-/// Visits records from here on, as long as each that is whole comes behind the one before: the pages of a damaged tree may
-/// lead back to where one has been. The story: a file of redb that had lost its end was mended for ever.
+/// Visits records from `start` while the intact ones are in ascending order. The pages of a damaged tree may form a
+/// cycle, which would never end.
 fn scan_in_order(from: &dyn Engine, start: &Bound<Vec<u8>>, visit: &mut VisitValue<'_>) -> Result<(), EngineError> {
     let (mut before, mut is_in_order) = (None::<Vec<u8>>, true);
     from.scan((start.as_ref().map(Vec::as_slice), Bound::Unbounded), &mut |key, record| {
@@ -159,19 +158,18 @@ fn scan_in_order(from: &dyn Engine, start: &Bound<Vec<u8>>, visit: &mut VisitVal
         }
         visit(key, value)
     })?;
-    if is_in_order { Ok(()) } else { Err(EngineError::Damaged("records are out of their order".to_owned())) }
+    if is_in_order { Ok(()) } else { Err(EngineError::Damaged("records are out of order".to_owned())) }
 }
 
-/// A key behind this one from which records can be read again: the nearest there is, as near as halving comes; none if
-/// there is nothing more. A whole one comes first there, or nothing but the end: else the walk would get no further. (The
-/// story: one flipped bit in a file of redb, and its node never started.)
+/// Returns the nearest key after `last` from which records can be read, as far as bisection finds it, or `None`. A scan
+/// from there must reach an intact record or the end; otherwise the salvage would make no progress.
 fn next_readable(from: &dyn Engine, last: &[u8]) -> Option<Vec<u8>> {
     let mut until_whole = |_: &[u8], value: Option<&[u8]>| match value {
         Some(_) => ControlFlow::Break(()),
         None => ControlFlow::Continue(()),
     };
     let mut is_readable = |key: &[u8]| scan_in_order(from, &Bound::Included(key.to_vec()), &mut until_whole).is_ok();
-    // Farther and farther: first below what is next after the whole key, then after ever shorter parts of it.
+    // Probe ever farther: increment the last byte of the whole key, then of ever shorter prefixes.
     let (mut unreadable, mut readable) = (last.to_vec(), None);
     for len in (0..=last.len()).rev() {
         for power in 0..8 {
@@ -205,7 +203,7 @@ fn next_readable(from: &dyn Engine, last: &[u8]) -> Option<Vec<u8>> {
     Some(readable)
 }
 
-/// The middle of two keys, taken for fractions of so many bytes.
+/// Returns the midpoint of two keys, read as fractions of `len` bytes.
 fn halfway(low: &[u8], high: &[u8], len: usize) -> Vec<u8> {
     let byte = |key: &[u8], at: usize| u32::from(key.get(at).copied().unwrap_or(0));
     let mut carry = 0;
@@ -224,7 +222,7 @@ fn halfway(low: &[u8], high: &[u8], len: usize) -> Vec<u8> {
         rest = digit & 1;
         (digit >> 1) as u8
     });
-    // The first is what was carried, which half of it is not.
+    // Skip the carry digit, which is 0 after halving.
     halves.skip(1).collect()
 }
 

@@ -1,26 +1,26 @@
-//! Files that a disk does not give back whole.
+//! Reads files that have unreadable sectors.
 
 use std::fs::File;
 use std::io::{self, Write};
 use std::os::unix::fs::FileExt as _;
 use std::path::Path;
 
-/// What is read at once.
+/// The read size.
 const PIECE_BYTES: usize = 1024 * 1024;
-/// What is given up at once: as much as disks and file systems keep one checksum of.
+/// The unit that is skipped: the size that disks and file systems cover with one checksum.
 const SECTOR_BYTES: usize = 4096;
-/// Stands where nothing could be read. Not 0: that would look like a part that was never written.
+/// The filler for unreadable bytes. Not 0, which would look like space that was never written.
 const UNREADABLE: u8 = 0xff;
 
-/// Does the disk say that it has lost what it is asked for? So Linux calls it: an error of the device, a bad medium
-/// (`ENODATA`), or a checksum that does not match, of the disk (`EILSEQ`) or of the file system (`EBADMSG`, `EUCLEAN`).
+/// Returns whether the error means lost data. On Linux: a device error, a bad medium (`ENODATA`), or a checksum
+/// mismatch in the disk (`EILSEQ`) or the file system (`EBADMSG`, `EUCLEAN`).
 pub(super) fn is_unreadable(why: &io::Error) -> bool {
     use rustix::io::Errno;
     let lost = [Errno::IO, Errno::NODATA, Errno::ILSEQ, Errno::BADMSG, Errno::UCLEAN];
     Errno::from_io_error(why).is_some_and(|errno| lost.contains(&errno))
 }
 
-/// Copies all of a file that can be read, and fills up what cannot.
+/// Copies a file, replacing unreadable sectors with filler.
 ///
 /// # Errors
 /// If it cannot be opened, or reading fails for another reason than that the disk has lost it, or writing fails.
@@ -41,7 +41,7 @@ pub(super) fn copy_through(from: &Path, into: &mut impl Write) -> io::Result<()>
     Ok(())
 }
 
-/// The same, into memory, with whether all could be read.
+/// Reads a file in the same way, and returns whether all of it was readable.
 ///
 /// # Errors
 /// As [`copy_through`].

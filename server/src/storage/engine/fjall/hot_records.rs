@@ -1,19 +1,19 @@
-//! What soon changes again or goes: the one record of each partition, and its log of events that are not stable yet.
+//! Hot records, which soon change or are removed: each partition's own record, and its log of unstable events.
 //!
-//! A log-structured tree keeps every version of a record for a while, and each costs a walk through its memory. Of a
-//! write in a cluster three of four edits are of records that are changed, or removed, within seconds: the tree would
-//! never need to see them. So those of one batch go into it together, as one record, and are kept in memory beside it:
+//! An LSM tree keeps every version of a record for a while, and each costs a memtable search. Three of four edits of a
+//! cluster write are to records that change or are removed within seconds, so the tree need not see them. The hot edits
+//! of one batch therefore go into the tree as one record, a group, and are also kept in memory:
 //!
 //! ```text
 //! 'G' number:8   -> version:1 crc32(number oldest edits):4 oldest:8 edits     numbers big-endian
 //! edit           =  key_len:4 value_len:4 key value              little-endian; a length of 0xffffffff removes the key
 //! ```
-//! When these groups are too many the oldest go, one by one: what is still the last word on a key is put under its own
-//! name in the tree, in the same batch. What was put and removed meanwhile leaves no trace there. At an opening the
-//! groups are read again; each says which was the oldest beside it, so that one that has gone is not believed if damage
-//! brings it back.
+//! When the groups exceed their size limit, the oldest are removed one by one. Any edit that is still the latest for
+//! its key moves into the tree under that key, in the same batch. A record that was put and removed meanwhile never
+//! reaches the tree. Opening reads the groups back. Each names the oldest live group, so a removed group is ignored if
+//! damage brings it back.
 //!
-//! Invariant: the last word on a key is in a group, or else in the tree under its own name.
+//! Invariant: the latest edit of a key is in a group, or else in the tree under that key.
 
 use std::cmp::Ordering;
 use std::collections::btree_map::Entry;
@@ -24,29 +24,29 @@ use smallvec::SmallVec;
 
 use crate::storage::engine::{EngineError, KeyRange};
 
-/// Of so many bytes of groups the oldest goes.
+/// The total size of groups above which the oldest is removed.
 const GROUPS_BYTES: usize = 16 * 1024 * 1024;
 const VERSION: u8 = 1;
 const HEAD_BYTES: usize = 1 + 4 + 8;
 /// The checksum covers what follows it.
 const SUMMED_FROM: usize = 1 + 4;
-/// The length of a value that is none.
+/// The value length that marks a removal.
 const REMOVED: u32 = u32::MAX;
 
-/// Under which groups stand.
+/// The key prefix of groups.
 pub(crate) const GROUPS: &[u8] = b"G";
 
-/// Is this the key of a group?
+/// Returns whether this is the key of a group.
 pub(crate) fn is_group(key: &[u8]) -> bool {
     key.starts_with(GROUPS)
 }
 
-/// Does a record of this key soon change again, or go?
+/// Returns whether this is the key of a hot record.
 pub(crate) fn is_recent(key: &[u8]) -> bool {
     matches!(key.first(), Some(b'L' | b'M')) && key.len() >= SHELF_BYTES
 }
 
-/// Could there be such a key in this range?
+/// Returns whether the range can contain a hot record.
 fn has_recent((from, upto): KeyRange<'_>) -> bool {
     let begins = match from {
         Included(key) | Excluded(key) => key < b"N".as_slice(),
@@ -63,22 +63,22 @@ fn has_recent((from, upto): KeyRange<'_>) -> bool {
 /// A record's key, and what it is now; nothing if it was removed.
 pub(crate) type Word = (Vec<u8>, Option<Vec<u8>>);
 
-/// The beginning of a key: table and partition. What they have in common is compared once, not with every key.
+/// A key's prefix: table and partition. It is compared once instead of with every key.
 type Shelf = [u8; SHELF_BYTES];
 const SHELF_BYTES: usize = 3;
-/// The rest of it; that of an event has just this length.
+/// The rest of the key. An event's fits inline exactly.
 type Name = SmallVec<[u8; 28]>;
 
-/// What the tree has under a key's own name.
+/// The state of a key in the tree itself.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Below {
-    /// Nothing: the key was put while it was nowhere.
+    /// Absent: the key did not exist when it was put.
     Nothing,
     /// An older version, perhaps.
     Perhaps,
 }
 
-/// Where the last word on a key stands.
+/// The location of a key's latest edit.
 #[derive(Clone, Copy, Debug)]
 struct Last {
     group: u64,
@@ -94,11 +94,11 @@ struct Group {
     number: u64,
     /// As the tree keeps it.
     record: Vec<u8>,
-    /// How many of its edits are the last word on their key. By the time it goes mostly none is, and none is looked up.
+    /// The number of its edits that are still the latest. It is usually 0 by removal time, which saves the lookups.
     last_words: usize,
 }
 
-/// Where the group of a number stands. Numbers follow each other, unless damage has taken some.
+/// Returns the index of a group. Numbers are consecutive, unless damage has removed some.
 fn place_of(groups: &VecDeque<Group>, number: u64) -> Option<usize> {
     let usual = usize::try_from(number.checked_sub(groups.front()?.number)?).ok()?;
     match groups.get(usual) {
@@ -107,7 +107,7 @@ fn place_of(groups: &VecDeque<Group>, number: u64) -> Option<usize> {
     }
 }
 
-/// The last words on recent records.
+/// The latest edits of hot records.
 #[derive(Debug)]
 pub(crate) struct HotRecords {
     limit_bytes: usize,
@@ -129,7 +129,7 @@ impl HotRecords {
         Self { limit_bytes, last: BTreeMap::new(), groups: VecDeque::new(), bytes: 0, next: 0 }
     }
 
-    /// Takes one batch's edits, and gives the record of the tree that keeps them.
+    /// Adds one batch's edits, and returns the group record to write to the tree.
     pub(crate) fn take(&mut self, edits: &[(&[u8], Option<&[u8]>)]) -> (Vec<u8>, &[u8]) {
         let number = self.next;
         let oldest = self.groups.front().map_or(number, |oldest| oldest.number);
@@ -137,20 +137,23 @@ impl HotRecords {
         (group_key(number), self.groups.back().map(|group| group.record.as_slice()).unwrap_or_default())
     }
 
-    /// Reads a group that the tree has kept. Groups come in their order.
+    /// Loads a stored group. Groups must be loaded in order.
     ///
     /// # Errors
     /// [`EngineError::Damaged`] if it is not what was written.
     pub(crate) fn read(&mut self, key: &[u8], group: &[u8]) -> Result<(), EngineError> {
         let Some(number) = number_of(key).filter(|number| *number >= self.next && is_whole(*number, group)) else {
-            return Err(EngineError::Damaged(format!("the group {} of recent records", key.escape_ascii())));
+            return Err(EngineError::Damaged(format!(
+                "the group {} of recent records cannot be read",
+                key.escape_ascii()
+            )));
         };
-        // Of what was before nobody knows: an event that was logged, forgotten and logged again may be in the tree.
+        // The history is unknown: an event that was logged, forgotten and logged again may be in the tree.
         self.note(number, group.to_vec(), Below::Perhaps);
         Ok(())
     }
 
-    /// `new` is what is below an event that is logged, where nothing is known of it.
+    /// Indexes a group. `new` is the tree state to assume for a newly logged event.
     fn note(&mut self, number: u64, record: Vec<u8>, new: Below) {
         let mut last_words = 0;
         for (key, at, len) in edits(&record) {
@@ -162,7 +165,7 @@ impl HotRecords {
                         self.groups[place].last_words -= 1;
                     }
                     if len == REMOVED && below == Below::Nothing {
-                        // The tree has never heard of it, and need not.
+                        // The tree never had it, so no removal is needed.
                         known.remove();
                         continue;
                     }
@@ -181,7 +184,7 @@ impl HotRecords {
         self.next = number + 1;
     }
 
-    /// What has to be done in the tree so that the groups are not too many; [`HotRecords::forget`] follows when it is.
+    /// Returns the tree edits that bring the groups within their limit. Call [`HotRecords::forget`] after writing them.
     pub(crate) fn overdue(&self) -> Overdue {
         let (mut overdue, mut bytes) = (Overdue::default(), self.bytes);
         // The newest stays, however large it is.
@@ -201,7 +204,7 @@ impl HotRecords {
         overdue
     }
 
-    /// What was overdue is done in the tree.
+    /// Drops the overdue groups, once their edits are in the tree.
     pub(crate) fn forget(&mut self, overdue: &Overdue) {
         let oldest = self.groups.get(overdue.groups).map_or(self.next, |group| group.number);
         for (key, _) in &overdue.edits {
@@ -226,12 +229,12 @@ impl HotRecords {
         value(&self.groups[place_of(&self.groups, last.group)?].record, last)
     }
 
-    /// The last word on a key, if it is here.
+    /// Returns a key's latest edit, if it is in a group.
     pub(crate) fn get(&self, key: &[u8]) -> Option<Option<Vec<u8>>> {
         Some(self.value(self.last_on(key)?).map(<[u8]>::to_vec))
     }
 
-    /// The last words on the first keys of a range, so many at most.
+    /// Returns the latest edits of the first `most` keys in a range.
     pub(crate) fn within(&self, range: KeyRange<'_>, most: usize) -> Vec<Word> {
         let mut words = Vec::new();
         if !has_recent(range) {
@@ -252,7 +255,7 @@ impl HotRecords {
     }
 }
 
-/// What the tree has to do for groups to go.
+/// The tree edits that remove the oldest groups.
 #[derive(Debug, Default)]
 pub(crate) struct Overdue {
     groups: usize,
@@ -278,7 +281,7 @@ fn within_shelf<'k>(end: Bound<&'k [u8]>, shelf: &Shelf, inside: Ordering) -> Op
     }
 }
 
-/// The first of the groups that there were when the last of these was written: those before it have gone.
+/// Returns the key of the oldest live group, according to the newest one.
 pub(crate) fn oldest_of(last: Option<(&[u8], &[u8])>) -> Option<Vec<u8>> {
     let (_, group) = last?;
     let oldest = group.get(SUMMED_FROM..HEAD_BYTES)?;
@@ -289,7 +292,7 @@ fn number_of(group: &[u8]) -> Option<u64> {
     group.strip_prefix(GROUPS).and_then(|rest| <[u8; 8]>::try_from(rest).ok()).map(u64::from_be_bytes)
 }
 
-/// Is a record of the tree a group, as it was written?
+/// Returns whether a record is an intact group.
 pub(crate) fn is_whole_group(key: &[u8], group: &[u8]) -> bool {
     number_of(key).is_some_and(|number| is_whole(number, group))
 }

@@ -1,13 +1,12 @@
-//! The journals of fjall 3, read before fjall reads them: it takes a batch that it cannot read for a last write that
-//! was torn and cuts off everything from there on, without a word, or refuses a last write that was torn indeed (inside
-//! a long value).
+//! Verifies fjall 3's journals before fjall reads them. fjall treats any unreadable batch as a torn last write and
+//! silently truncates from there, and it refuses to open after a real torn write inside a long value.
 //!
-//! Each batch holds a [`Note`](crate::storage::engine::batch_number::Note). A batch that is not whole is a torn write if it stands at the end of the last journal,
-//! nothing that was acknowledged is missing with it ([`Entry::owed`]), and no later batch says that it was synced.
-//! Everything else is damage.
+//! Each batch holds a [`Note`](crate::storage::engine::batch_number::Note). A broken batch is a torn write only if it
+//! is at the end of the last journal, no acknowledged write is lost with it ([`Entry::owed`]), and no later batch says
+//! that it was synced. Everything else is damage.
 //!
-//! fjall's checksum does not cover `seqno`, by which it puts batches in order. It lies between the places of the
-//! batch's note and of the next one; else it was changed, and is put right when the journal is written anew.
+//! fjall's checksum does not cover `seqno`, which orders the batches. It must lie between the `place` of the batch's
+//! note and that of the next. Otherwise it is damaged, and is corrected when the journal is rewritten.
 
 pub(crate) mod format;
 mod fragments;
@@ -31,15 +30,15 @@ struct Journal {
     path: PathBuf,
     /// The bytes up to the zeros at its end.
     used: usize,
-    /// Where whole batches stand one behind the other.
+    /// The ranges of consecutive intact batches.
     runs: Vec<Range<usize>>,
-    /// Where their sequence numbers are wrong, and what they are to be.
+    /// The offsets of batches with wrong sequence numbers, and the correct numbers.
     wrong: Vec<(usize, u64)>,
-    /// What is left of what stands between them, as whole batches, and where it stood.
+    /// Batches rebuilt from the fragments between those ranges, with their offsets.
     mended: Vec<(usize, Vec<u8>)>,
 }
 
-/// What the journals of one store are like.
+/// The result of examining a store's journals.
 pub(crate) struct Journals {
     files: Vec<Journal>,
     /// Batches that are missing, as far as it shows, and whether some of their records are left.
@@ -47,11 +46,11 @@ pub(crate) struct Journals {
     /// The keys of records, or edits, that are lost; and how many bytes are.
     lost: Vec<Vec<u8>>,
     lost_bytes: usize,
-    /// How many of them were removed, or others in their place.
+    /// The number of removals among them that could not be verified.
     removals: usize,
     /// How many sequence numbers were changed.
     changed: usize,
-    /// The whole batches before the first that is not, the last journal's end: what is torn there.
+    /// The offset of the first broken batch in the last journal.
     torn_at: Option<usize>,
     /// The last number before what is torn, and that of what is torn, if it can be made out.
     last: Option<u64>,
@@ -87,13 +86,13 @@ impl Journals {
             all.read(path.clone(), is_last, entry, &mut before)?;
         }
         if let Some((last, at)) = before {
-            // What comes after the last is known only if the ledger speaks of it.
+            // The next sequence number is known only if the high-water mark names this batch.
             let next = if last.note.number == entry.written { entry.place } else { u64::MAX };
             all.check_place(&last, at, next);
         }
         if all.torn_at.is_some() {
             let owed = entry.owed().max(all.synced);
-            // Where nothing stands before it, it says itself which batch it is, if it can.
+            // With no batch before it, use the torn batch's own number, if readable.
             all.is_damaged |= all.last.map_or(all.torn.is_some_and(|torn| torn <= owed), |last| last < owed);
         }
         Ok(all)
@@ -107,7 +106,7 @@ impl Journals {
         before: &mut Option<(Batch, usize)>,
     ) -> Result<(), EngineError> {
         let (bytes, is_whole) = read_through(&path)?;
-        // Whatever was there, the disk has lost it: that is no torn write.
+        // An unreadable sector is damage, not a torn write.
         self.is_damaged |= !is_whole;
         let used = used_bytes(&bytes);
         self.files.push(Journal { path, used, runs: Vec::new(), wrong: Vec::new(), mended: Vec::new() });
@@ -131,7 +130,7 @@ impl Journals {
         Ok(())
     }
 
-    /// Something stands there that is no whole batch.
+    /// Handles bytes that are not an intact batch.
     fn meet_fault(&mut self, at: usize, is_last: bool, is_followed: bool) {
         self.is_damaged |= !is_last || (is_followed && self.last.is_none());
         if is_last && self.torn_at.is_none() {
@@ -139,7 +138,7 @@ impl Journals {
         }
     }
 
-    /// Keeps what is left where no whole batch stands, up to the next one; says whether there is anything.
+    /// Salvages the fragments up to the next intact batch. Returns whether there are any.
     fn mend(&mut self, bytes: &[u8], at: usize, next: Option<&(Batch, usize)>, before: Option<&Batch>) -> bool {
         let Some(file) = self.files.last_mut() else { return false };
         let end = next.map_or(file.used, |(_, from)| *from).max(at);
@@ -150,7 +149,7 @@ impl Journals {
         self.removals += remains.removals;
         let is_any_left = remains.has(|key| key != NOTE);
         if is_any_left {
-            // Between those of its neighbours: no other batch has had one of these.
+            // Use a sequence number between its neighbours', which no other batch had.
             let seqno = match (next, before) {
                 (Some((next, _)), _) => next.note.place.saturating_sub(1),
                 (None, Some(before)) => before.seqno.max(before.note.place) + 1,
@@ -168,7 +167,7 @@ impl Journals {
             if batch.note.number > expected {
                 self.missing.push((Missing::between(last.note.number, batch.note.number - 1), is_mended));
             }
-            // Behind what is torn, nothing else has to be in order.
+            // After a torn write, later batches need not be in order.
             self.is_damaged |= batch.note.number != expected && self.torn_at.is_none();
             self.check_place(&last, at, batch.note.place);
         }
@@ -181,7 +180,7 @@ impl Journals {
             Some(run) => run.end = batch.end,
             None => runs.push(from..batch.end),
         }
-        // Its place is judged when the next one is known: by then in which file it stood.
+        // Its sequence number is checked once the next batch is known, so remember its file and offset.
         *before = Some((batch, file << 40 | from));
     }
 
@@ -194,7 +193,7 @@ impl Journals {
         }
     }
 
-    /// What is damaged, if anything is.
+    /// Describes the damage, if any.
     pub(crate) fn damage(&self, entry: &Entry) -> Option<String> {
         self.is_damaged.then(|| {
             let mut what: Vec<String> =
@@ -224,15 +223,15 @@ impl Journals {
         journal.set_len(at as u64)?;
         journal.sync_all()?;
         tracing::warn!(
-            "the last write before the end was torn and never acknowledged: its {} bytes were cut off and are in {}",
+            "the journal's last write was torn and never acknowledged: its {} bytes were cut off and saved in {}",
             bytes.len(),
             kept.display()
         );
         Ok(())
     }
 
-    /// Removes the journals if nothing was ever written into them: fjall then makes a new one, and what it makes can be
-    /// [filled ahead](ahead). Not where there are tables: it would number its batches from 0 again, beside theirs.
+    /// Removes the journals if they are empty, so that fjall creates a new one, which can be
+    /// [preallocated](preallocate). Do not call it if there are tables: fjall would number its batches from 0 again.
     ///
     /// # Errors
     /// If that fails.
@@ -264,15 +263,15 @@ impl Journals {
         Ok(())
     }
 
-    /// Notes what is lost of what is no whole batch.
+    /// Adds the losses from broken batches to `loss`.
     pub(crate) fn note_loss(&self, loss: &mut Loss) {
         let lost = self.missing.iter().filter(|(_, is_mended)| !is_mended);
         loss.other.extend(lost.map(|(missing, _)| format!("{missing} of the journal")));
         if self.lost_bytes > 0 {
-            loss.other.push(format!("{} bytes of the journal that are no whole records", self.lost_bytes));
+            loss.other.push(format!("{} bytes of the journal that hold no intact record", self.lost_bytes));
         }
         if self.removals > 0 {
-            loss.other.push(format!("which of {} records were removed: they are kept", self.removals));
+            loss.other.push(format!("the removals of {} records, which are kept", self.removals));
         }
         loss.keys.extend(self.lost.iter().filter(|key| key.as_slice() != NOTE).cloned());
     }
@@ -293,7 +292,8 @@ fn journals_in(records: &Path) -> Result<Vec<(u64, PathBuf)>, EngineError> {
         let path = entry?.path();
         if path.extension().is_some_and(|ending| ending == "jnl") {
             let id = path.file_stem().and_then(|id| id.to_str()).and_then(|id| id.parse::<u64>().ok());
-            let id = id.ok_or_else(|| EngineError::Damaged(format!("{} is no journal's name", path.display())))?;
+            let id =
+                id.ok_or_else(|| EngineError::Damaged(format!("{} is not a valid journal name", path.display())))?;
             found.push((id, path));
         }
     }

@@ -1,5 +1,4 @@
-//! The manifest of a keyspace of fjall 3: which tables there are. fjall keeps a checksum of it and does not look at
-//! that.
+//! The manifest of a fjall 3 keyspace, which lists its tables. fjall stores a checksum of it but does not verify it.
 //!
 //! ```text
 //! current = id:8 xxh3-128(v<id>):16 0       v<id> is the manifest; numbers little-endian
@@ -36,7 +35,7 @@ impl Manifest {
         &self.keyspace
     }
 
-    /// Does it match its checksum?
+    /// Verifies its checksum.
     ///
     /// # Errors
     /// [`EngineError::Damaged`] if not.
@@ -62,7 +61,7 @@ impl Manifest {
         if is_whole { Ok(()) } else { Err(damaged("does not match its checksum")) }
     }
 
-    /// The tables that are there, whatever it says.
+    /// Lists the table files, whatever the manifest says.
     ///
     /// # Errors
     /// If the folder cannot be read.
@@ -75,8 +74,7 @@ impl Manifest {
         Ok(tables)
     }
 
-    /// Writes one that names these tables, as if none were older than another: good for reading in order, which asks
-    /// every table.
+    /// Writes a manifest of these tables that ignores their age. That suffices for scans, which read every table.
     ///
     /// # Errors
     /// If it cannot be written, or they are too many.
@@ -122,7 +120,7 @@ fn levels(tables: &[u64]) -> Vec<u8> {
             out.extend(1_u32.to_le_bytes());
             out.extend(table.to_le_bytes());
             out.push(0);
-            // Nobody looks at the checksum of a whole table: its blocks have their own.
+            // fjall never checks a whole table's checksum: its blocks have their own.
             out.extend(0_u128.to_le_bytes());
             out.extend(0_u64.to_le_bytes());
         }

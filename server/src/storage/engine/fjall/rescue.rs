@@ -1,12 +1,11 @@
-//! Opens what can be read of damaged records of fjall, in a copy.
+//! Opens the readable part of a damaged fjall store, in a copy.
 //!
-//! A damaged block of a table stops every walk over its range of keys, also over what other tables have there. Which
-//! keys those are, each table says by itself, and the journals ([`Tables`]); each is then looked for by its name, which asks the latest
-//! table first: what is found is its last record, and what is not was in the damaged block.
+//! A damaged table block stops every scan of its key range, including the records that other tables have there. So the
+//! keys are listed from each table and the journals separately ([`Tables`]), and then looked up one by one. A lookup
+//! tries the newest table first, so it either finds the latest record or fails on the damaged block.
 //!
-//! Journals lose what is no whole batch; a manifest that cannot be trusted is written anew from the tables that are
-//! there; a table that does not open, or has no index, is left out. What fjall notes about the one keyspace there is,
-//! and not the records, is taken from a new database: it is always the same.
+//! Journals lose their broken batches. An untrusted manifest is rebuilt from the table files. A table that does not
+//! open, or has no index, is left out. fjall's own keyspace metadata never varies, so it is taken from a new database.
 
 use std::collections::BTreeSet;
 use std::ops::{Bound, ControlFlow};
@@ -19,17 +18,17 @@ use crate::storage::engine::high_water::Entry;
 use crate::storage::engine::unreadable::remove;
 use crate::storage::engine::{EVERYTHING, Engine as _, EngineError, Loss, beside};
 
-/// Where the tables of the one keyspace are; what fjall notes about keyspaces is in `keyspaces/0`.
+/// The folder of the records' keyspace. fjall's own metadata is in `keyspaces/0`.
 pub(crate) const KEYSPACE: &str = "keyspaces/1";
 
-/// So many keys of damaged ranges are looked for by their names.
+/// The maximum number of keys in damaged ranges that are looked up.
 const KEYS: usize = 1_000_000;
 
 /// The tables of damaged records whose order is known, and the journals, which are later than all of them.
 pub(crate) struct Tables {
     damaged: Manifest,
     journals: Journals,
-    /// Where one after the other is opened.
+    /// The scratch folder in which each is opened in turn.
     probe: PathBuf,
 }
 
@@ -65,8 +64,8 @@ impl Tables {
     }
 }
 
-/// Opens, in a folder that need not be there, what can be read of damaged records; notes what cannot. With it come the
-/// tables, if it is known which of them are the latest.
+/// Opens the readable records in a scratch folder, and adds the rest to `loss`. Also returns the tables, if their order
+/// is known.
 ///
 /// # Errors
 /// If nothing can be opened, or that cannot be written.
@@ -94,7 +93,7 @@ pub(crate) fn open_readable(
     let (mut whole, probe) = (Vec::new(), beside(into, ".probe"));
     let tables = damaged.tables()?;
     for table in &tables {
-        // What it has of recent records is judged when all are there.
+        // Its hot records are checked later, with all tables present.
         match open_tables(&damaged, &[*table], None, &probe, &mut |_| Ok(())) {
             Ok(alone) if is_readable(&alone) => whole.push(*table),
             _ => loss.other.push(format!("table {table} of {}, which cannot be read", tables.len())),
@@ -111,7 +110,7 @@ pub(crate) fn open_readable(
     Ok((opened, None))
 }
 
-/// Can it be read from one end at least? A table whose index is damaged stops every walk, also of what others hold.
+/// Returns whether it can be scanned from at least one end. A table with a damaged index stops every scan.
 fn is_readable(opened: &Fjall) -> bool {
     let mut first = |_: &[u8], _: &[u8]| ControlFlow::Break(());
     opened.scan(EVERYTHING, &mut first).is_ok() || opened.scan_back(EVERYTHING, &mut first).is_ok()

@@ -1,7 +1,7 @@
-//! The file of redb, with a checksum in memory for each page that has passed on its way in or out: 8 bytes for 4 KiB.
+//! redb's file backend, with an in-memory checksum of each page read or written: 8 bytes per 4 KiB.
 //!
-//! redb looks at its own checksums only while nobody else uses the file. By these a scrub finds what has changed on disk
-//! while it is open. An opening reads, and checks, every page in use: so each of those has one.
+//! redb verifies its own checksums only with exclusive access. These let a scrub find damage while the file is open.
+//! Opening reads and verifies every page in use, so each has a checksum.
 
 use std::fs::File;
 use std::io;
@@ -21,7 +21,7 @@ const PAGE_BYTES: usize = 4096;
 pub(super) struct Pages {
     path: PathBuf,
     file: Arc<FileBackend>,
-    /// By the number of the page. Held while one is written, so that the scrub never sees half of that.
+    /// Checksums by page number. Locked during a write, so that the scrub never sees half a page.
     sums: Arc<Mutex<Vec<Option<u32>>>>,
 }
 
@@ -35,7 +35,7 @@ impl Pages {
         self.sums.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Holds each page against its checksum.
+    /// Verifies each page against its checksum.
     pub(super) fn scrub(&self, pace: &mut Pace<'_>) -> Result<(), EngineError> {
         if !self.path.try_exists()? {
             return Err(gone());

@@ -1,4 +1,4 @@
-//! The journals of fjall 3, byte by byte.
+//! The byte format of fjall 3's journals.
 //!
 //! ```text
 //! journal = batch .. zeros          files <id>.jnl, the greatest id is written to; numbers little-endian
@@ -16,10 +16,10 @@ pub(in crate::storage::engine) const START: u8 = 1;
 pub(in crate::storage::engine) const ITEM: u8 = 2;
 pub(in crate::storage::engine) const END: u8 = 3;
 pub(in crate::storage::engine) const TRAILER: &[u8] = b"FJL\x03";
-/// What a batch and each of its items take beside keys and values.
+/// The overhead of a batch and of each item.
 pub(in crate::storage::engine) const BATCH_BYTES: usize = 26;
 pub(in crate::storage::engine) const ITEM_BYTES: usize = 21;
-/// Where the sequence number stands in a batch; its items begin behind it.
+/// The position of the sequence number in a batch. The items follow it.
 pub(in crate::storage::engine) const SEQNO: Range<usize> = 5..13;
 
 /// One whole batch.
@@ -58,7 +58,7 @@ impl<'b> Reader<'b> {
     }
 }
 
-/// The batch that begins there, if it is whole and one of this store's.
+/// Parses the batch at `at`, if it is intact and belongs to this store.
 pub(super) fn batch_at(bytes: &[u8], at: usize, store: u64) -> Option<Batch> {
     let mut reader = Reader { bytes, at };
     reader.tag(START)?;
@@ -79,7 +79,7 @@ pub(super) fn batch_at(bytes: &[u8], at: usize, store: u64) -> Option<Batch> {
     reader.tag(END)?;
     let checksum = reader.number(8)?;
     let is_whole = checksum == hasher.digest() && reader.take(TRAILER.len())? == TRAILER;
-    // 0: the ledger that knew it is gone.
+    // 0: the store id was lost with the high-water file.
     let note = note.filter(|note| is_whole && (note.store == store || store == 0))?;
     Some(Batch { seqno, note, end: reader.at })
 }

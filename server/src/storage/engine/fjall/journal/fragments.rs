@@ -1,8 +1,8 @@
-//! What is left of a stretch of a journal that holds no whole batch. Every record is under a checksum of its own
-//! ([`envelope`]), so one flipped bit costs one record, however many were written with it.
+//! Salvages records from a part of a journal that holds no intact batch. Every record has its own checksum
+//! ([`envelope`]), so one flipped bit costs one record, however large the batch.
 //!
-//! What removes a record is under the batch's checksum alone. It is believed if a damaged record shows why that does not
-//! match, or all but the checksum itself is as it was written.
+//! Only the batch's checksum covers a removal. A removal is trusted if a damaged record explains the mismatch, or if
+//! only the checksum itself is damaged.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -14,27 +14,27 @@ use crate::storage::engine::envelope;
 use crate::storage::engine::fjall::hot_records::{is_group, is_whole_group};
 use crate::storage::engine::fjall::journal::format::{END, ITEM, Reader, SEQNO, START, TRAILER};
 
-/// The keyspace of the records; of another nothing is written.
+/// The keyspace of the records. No other is written.
 const KEYSPACE: u64 = 1;
 const VALUE: u64 = 0;
-/// How values are kept: as they are, or packed.
+/// Value encodings: plain or compressed.
 const PLAIN: u64 = 0;
 const LZ4: u64 = 1;
-/// How many bytes one byte can stand for.
+/// The maximum compression ratio.
 const LZ4_MOST: usize = 256;
-/// What stands behind a batch's items.
+/// The size of a batch's trailer.
 const TAIL_BYTES: usize = 1 + 8 + TRAILER.len();
 
-/// What is left, and what is not.
+/// The salvaged items, and the losses.
 #[derive(Debug, Default)]
 pub(crate) struct Fragments<'b> {
     /// Whole items by key, each as it stands in the journal: of two with one key the later.
     items: BTreeMap<&'b [u8], &'b [u8]>,
     /// The keys of those that are not whole, as far as they can be made out.
     pub(crate) lost: Vec<Vec<u8>>,
-    /// How many bytes are no whole items.
+    /// The number of bytes outside intact items.
     pub(crate) lost_bytes: usize,
-    /// How many of those keys were to be removed, of which one says something else than was written.
+    /// The number of those keys whose removal could not be trusted.
     pub(crate) removals: usize,
 }
 
@@ -47,7 +47,7 @@ struct Item<'b> {
 enum What<'b> {
     Record(Cow<'b, [u8]>),
     Removal,
-    /// Nothing that is ever written.
+    /// Not a valid item.
     Unclear,
 }
 
@@ -58,7 +58,7 @@ fn item_at(bytes: &[u8], at: usize) -> Option<Item<'_>> {
     let (kind, packing, keyspace) = (reader.number(1)?, reader.number(1)?, reader.number(8)?);
     let (key, len, stored) = (reader.len(2)?, reader.len(4)?, reader.len(4)?);
     let (key, stored) = (reader.take(key)?, reader.take(stored)?);
-    // Nothing packs better: a length that was changed costs no memory.
+    // Check the ratio first, so that a damaged length cannot cause a huge allocation.
     let is_possible = len <= stored.len().saturating_mul(LZ4_MOST);
     let unpacked = || lz4_flex::decompress(stored, len).ok().filter(|value| value.len() == len);
     let what = match (kind, packing) {
@@ -81,12 +81,12 @@ fn key_at(bytes: &[u8], at: usize) -> Option<&[u8]> {
     reader.take(key_bytes)
 }
 
-/// Does an item begin there, or the end of a batch?
+/// Returns whether an item or a batch trailer starts at `at`.
 fn is_followed(stretch: &[u8], at: usize) -> bool {
     is_tail(stretch, at) || item_at(stretch, at).is_some_and(|item| !matches!(item.what, What::Unclear))
 }
 
-/// Does the end of a batch begin there?
+/// Returns whether a batch trailer starts at `at`.
 fn is_tail(stretch: &[u8], at: usize) -> bool {
     let tail = stretch.get(at..).and_then(|rest| rest.get(..TAIL_BYTES));
     tail.is_some_and(|tail| tail[0] == END && tail.ends_with(TRAILER))
@@ -97,10 +97,10 @@ fn is_whole(key: &[u8], record: &[u8]) -> bool {
 }
 
 impl<'b> Fragments<'b> {
-    /// Looks through a stretch that begins where a batch should.
+    /// Scans bytes that start where a batch should.
     pub(crate) fn of(stretch: &'b [u8]) -> Self {
         let (mut remains, mut removals) = (Self::default(), Vec::new());
-        // Is this where an item begins, for certain?
+        // `is_in_step`: an item certainly starts at `at`.
         let (mut at, mut is_in_step, mut from) = (SEQNO.end, true, SEQNO.end);
         while at < stretch.len() {
             if is_in_step && is_tail(stretch, at) {
@@ -121,7 +121,7 @@ impl<'b> Fragments<'b> {
                     remains.items.insert(key, &stretch[at..*end]);
                     (at, is_in_step) = (*end, true);
                 }
-                // Nothing else looks like one: a keyspace's number among so many zeros.
+                // Nothing else looks like a removal: a keyspace number among so many zeros.
                 Some(Item { key, what: What::Removal, end }) => {
                     removals.push((*key, &stretch[at..*end]));
                     (at, is_in_step) = (*end, true);
@@ -131,7 +131,7 @@ impl<'b> Fragments<'b> {
                     at += 1;
                     if let Some(Item { key, end, .. }) = item.filter(|_| is_in_step) {
                         remains.lost.push(key.to_vec());
-                        // What stands within a value may look like items: it is a client's.
+                        // Skip the value: it is client data, and may look like items.
                         is_in_step = is_followed(stretch, end);
                         at = if is_in_step { end } else { at };
                     } else {
@@ -146,7 +146,7 @@ impl<'b> Fragments<'b> {
         remains
     }
 
-    /// Believes what a batch removes, or not.
+    /// Accepts or rejects a batch's removals.
     fn settle(&mut self, removals: &mut Vec<(&'b [u8], &'b [u8])>, is_whole: bool) {
         for (key, item) in removals.drain(..) {
             if is_whole || self.lost_bytes > 0 {
@@ -158,18 +158,18 @@ impl<'b> Fragments<'b> {
         }
     }
 
-    /// What the batch says of itself, if that is left.
+    /// Returns the batch's note, if it survived.
     pub(crate) fn note(&self) -> Option<Note> {
         let Item { what: What::Record(record), .. } = item_at(self.items.get(NOTE)?, 0)? else { return None };
         Note::unseal(&record)
     }
 
-    /// Is there any record of somebody's?
+    /// Returns whether any wanted item survived.
     pub(crate) fn has(&self, is_wanted: impl Fn(&[u8]) -> bool) -> bool {
         self.items.keys().any(|key| is_wanted(key))
     }
 
-    /// What is left as a whole batch of this number.
+    /// Encodes the surviving items as a batch with this sequence number.
     pub(crate) fn to_batch(&self, seqno: u64) -> Vec<u8> {
         let items: Vec<u8> = self.items.values().copied().flatten().copied().collect();
         let mut batch = vec![START];

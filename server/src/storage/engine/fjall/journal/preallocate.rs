@@ -1,10 +1,10 @@
-//! Zeros written ahead of the newest journal's end, so that syncs are quick.
+//! Writes zeros ahead of the newest journal's end, to make syncs faster.
 //!
-//! fjall makes a journal as one long hole. Where a batch goes into a hole, its sync has the file system write its own
-//! journal as well, which takes about as long again; where zeros have been written, it is the batch alone. Whoever reads
-//! the file sees the same bytes either way.
+//! fjall creates a journal as a sparse file. Syncing a batch written into a hole also commits the file system's
+//! journal, which about doubles the time. Over written zeros, only the batch is synced. Readers see the same bytes
+//! either way.
 //!
-//! Only journals are filled that fjall has made since it was opened: to one that it found, it appends.
+//! Only journals that fjall has created since opening are filled, because it appends to an existing one.
 
 use std::fs::File;
 use std::io;
@@ -18,18 +18,16 @@ use crate::storage::engine::EngineError;
 use crate::storage::engine::fjall::journal::format::ITEM_BYTES;
 use crate::storage::engine::fjall::journal::journals_in;
 
-/// So much is filled at once: the next sync takes about a millisecond longer for it.
+/// The amount filled at once, which adds about a millisecond to the next sync.
 const PIECE_BYTES: u64 = 256 * 1024;
-/// How long fjall makes a journal. It goes beyond that now and then, and then without zeros.
+/// The size at which fjall creates a journal. Writes beyond it get no zeros.
 const JOURNAL_BYTES: u64 = 64 * 1024 * 1024;
-/// fjall makes no new journal before it has written more than 64,000,000 bytes into the last one: a little before that, it
-/// is looked for.
+/// fjall starts a new journal only after 64,000,000 bytes, so checking for one starts a little earlier.
 const LOOKED_FOR_FROM_BYTES: u64 = 63_000_000;
-/// Zeros. They are written by pages: what comes in one piece Linux keeps in one, and takes all of that for written
-/// whenever a part of it is.
+/// Zeros are written a page at a time. Linux caches a larger write as one unit, and any change dirties all of it.
 pub(super) static PAGE: [u8; 4096] = [0; 4096];
 
-/// How far the newest journal is used, and how far it is filled.
+/// Tracks how much of the newest journal is used, and how much is filled with zeros.
 pub(in crate::storage::engine) struct Preallocator {
     folder: PathBuf,
     /// The number of the journal that comes next.
@@ -40,11 +38,11 @@ pub(in crate::storage::engine) struct Preallocator {
     used_bytes: u64,
     /// Zeros, or what was written over them, reach up to here.
     filled_bytes: u64,
-    /// What was written since it was last looked for a new journal: that may be in one.
+    /// The bytes written since the last check for a new journal, which may be in one.
     unlooked_bytes: u64,
 }
 
-/// What an edit takes in a journal at most: fjall presses long values, which makes some of them a little longer.
+/// Returns an upper bound for an edit's size in a journal. Compression makes some long values slightly longer.
 pub(in crate::storage::engine) fn most_bytes(key: &[u8], value: Option<&[u8]>) -> usize {
     let value_bytes = value.map_or(0, <[u8]>::len);
     ITEM_BYTES + key.len() + value_bytes + value_bytes / 64
@@ -62,7 +60,7 @@ impl Preallocator {
         Ok(Self { folder, next, file: None, used_bytes: 0, filled_bytes: 0, unlooked_bytes: 0 })
     }
 
-    /// Looks whether fjall has made a new journal, or several.
+    /// Checks whether fjall has created new journals.
     fn look(&mut self) {
         loop {
             match File::options().write(true).open(self.folder.join(format!("{}.jnl", self.next))) {
@@ -80,7 +78,7 @@ impl Preallocator {
         }
     }
 
-    /// Takes note of a batch that is about to be written; if it is to be synced, sees to it that it goes over zeros.
+    /// Records a batch that is about to be written. If it will be synced, fills the space ahead with zeros.
     pub(in crate::storage::engine) fn expect(&mut self, batch_bytes: u64, is_synced: bool) {
         if self.file.is_none() || self.used_bytes > LOOKED_FOR_FROM_BYTES {
             self.look();
@@ -90,7 +88,7 @@ impl Preallocator {
         self.unlooked_bytes += batch_bytes;
         // A long batch costs more than what could be saved.
         if is_synced && self.used_bytes > self.filled_bytes && batch_bytes < PIECE_BYTES / 2 {
-            // Without the zeros it is as slow as it would be; if there is no space, the batch will say so.
+            // A failure only costs speed. If the disk is full, the batch's write reports it.
             let _ = self.fill(begin.max(self.filled_bytes).next_multiple_of(PAGE.len() as u64));
         }
     }
@@ -99,7 +97,7 @@ impl Preallocator {
         let end = from + PIECE_BYTES;
         let Some(file) = self.file.as_ref().filter(|_| end <= JOURNAL_BYTES) else { return Ok(()) };
         self.filled_bytes = end;
-        // Should more have been written than was expected, nothing goes over it.
+        // Never overwrite data, even if more was written than expected.
         match seek(file, SeekFrom::Data(from)) {
             Err(Errno::NXIO) => {}
             data if data? >= end => {}

@@ -1,7 +1,7 @@
-//! The journals of a store that is in use, read piece by piece. fjall has all of them in memory as well, and reads them
-//! only when it is opened: without this, damage would lie there until all owners are restarted, perhaps at once.
+//! Verifies the journals of an open store incrementally. fjall also has their contents in memory and reads them only
+//! when opening, so damage would otherwise stay hidden until all owners restart, perhaps at once.
 //!
-//! Only batches are judged that were written before the scrub began. Behind them anything may be in the writing.
+//! Only batches written before the scrub began are checked. Later ones may be half written.
 
 use std::fs::File;
 use std::io::{ErrorKind, Read as _};
@@ -12,11 +12,12 @@ use crate::storage::engine::fjall::journal::format::{Batch, batch_at};
 use crate::storage::engine::fjall::journal::{journals_in, used_bytes};
 use crate::storage::engine::{EngineError, Pace};
 
-/// What is read at once, unless a batch is longer.
+/// The read size, unless a batch is longer.
 const PIECE_BYTES: usize = 256 * 1024;
 
-/// Reads every batch that is still in a journal, up to the one of this note. That one need be in none if
-/// `in_tables`, the greatest sequence number there, has reached it; this is asked for when the journals are open, as one goes only after its table has come.
+/// Verifies every journalled batch up to `last`. That batch may be absent if `in_tables`, the highest sequence number
+/// in the tables, has reached it. `in_tables` is called after the journals are opened, because a journal is removed
+/// only after its table is written.
 ///
 /// # Errors
 /// [`EngineError::Damaged`] if one is not whole, out of its order, or missing.
@@ -53,7 +54,7 @@ fn damaged_behind(whole: Option<Batch>) -> EngineError {
     EngineError::Damaged(format!("{which} of the journal cannot be read"))
 }
 
-/// The journals in their order, with none left out between them: fjall removes the oldest when it likes.
+/// Opens the journals in order and without gaps. fjall may remove the oldest at any time.
 fn open_all(folder: &Path) -> Result<Vec<File>, EngineError> {
     let mut files = Vec::new();
     for (_, path) in journals_in(folder)?.into_iter().rev() {
@@ -74,7 +75,7 @@ struct Batches {
 }
 
 impl Batches {
-    /// When there is none any more, all the rest of the file is `unread`.
+    /// Returns the next batch. After the last, `unread` holds the rest of the file.
     fn next(&mut self, store: u64, pace: &mut Pace<'_>) -> Result<Option<Batch>, EngineError> {
         loop {
             if let Some(batch) = batch_at(&self.unread, self.at, store) {
@@ -86,7 +87,7 @@ impl Batches {
             if self.file.by_ref().take(had.max(PIECE_BYTES) as u64).read_to_end(&mut self.unread)? == 0 {
                 return Ok(None);
             }
-            // The hole at its end costs the disk nothing.
+            // The hole at the end costs no disk reads.
             pace(used_bytes(&self.unread[had..]));
         }
     }
