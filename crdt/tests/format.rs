@@ -292,7 +292,7 @@ fn serde_carries_the_bytes_and_in_readable_formats_their_text() {
     let read: (State<Tags>, Delta<Tags>) = postcard::from_bytes(&binary).unwrap();
     assert_eq!(read, (set.state().clone(), delta));
     let why = serde_json::from_str::<State<Counter<u64>>>(&json).unwrap_err().to_string();
-    assert!(why.starts_with("at byte 0: byte 0x13 announces something else than was asked for"), "{why}");
+    assert!(why.starts_with("at byte 0: byte 0x13 marks a different type than expected"), "{why}");
 }
 
 fn mutate(g: &mut Gen, input: &mut Vec<u8>, corpus: &[Sample]) {

@@ -412,7 +412,7 @@ fn records_of_another_type_are_refused() {
     let mut num = Stored::<Num<u64>, _>::open(Memory::new(), b"x", Minter::once(1)).unwrap();
     let _ = num.edit(|num| num.set(1)).unwrap();
     let opened = Stored::<Counter<u64>, _>::open(num.into_records(), b"x", Minter::once(2));
-    assert_eq!(opened.err(), Some(Error::Records("they are of another type or release".into())));
+    assert_eq!(opened.err(), Some(Error::Records("the records belong to another type or release".into())));
 }
 
 /// Numbers that look as if drawn, the same in every run.
@@ -706,5 +706,5 @@ fn damaged_records_are_an_error_and_nothing_is_changed() {
     assert_eq!(*set.records(), records);
     records.insert(CONTEXT.to_vec(), vec![1, 2, 3]);
     let cut = Stored::<AwSet<u64, u64>, _>::open(records, b"x", Minter::once(2)).err();
-    assert_eq!(cut, Some(Error::Records("they are of another type or release".into())));
+    assert_eq!(cut, Some(Error::Records("the records belong to another type or release".into())));
 }

@@ -165,7 +165,7 @@ fn memory_leaves_nothing_behind() {
     assert_eq!(std::fs::read_dir(folder.path()).unwrap().count(), 0);
     assert_eq!(opened(EngineKind::Memory, folder.path()).get(b"k").unwrap(), None);
     let mended = mend(EngineKind::Memory, folder.path(), ".damaged", None, &|_, _| Ok(()), false);
-    assert!(mended.is_err_and(|why| why.to_string().contains("gone with the process")));
+    assert!(mended.is_err_and(|why| why.to_string().contains("cannot be repaired")));
 }
 
 /// What the disk may look like after the power went: a copy taken while nothing was closed, its last file cut anywhere.

@@ -33,7 +33,7 @@ fn nodes_at_every_address_form_a_cluster_where_they_say_they_are() {
     // Tools find every member by what it advertises.
     let node = a.address.replace("0.0.0.0", "127.0.0.1");
     let found = said(&dotted(&["doctor", "--node", &node]));
-    assert!(found.contains("all 3 members hear each other"), "{found}");
+    assert!(found.contains("all 3 members can reach each other"), "{found}");
     // Comes back at other ports, and is found again.
     c.kill();
     assert_eq!(a.client().run("SET k w"), "OK");
@@ -87,7 +87,7 @@ fn a_node_that_is_told_of_at_no_address_is_joined_by_nobody() {
     let join = client.info("peer_address").replace("0.0.0.0", "127.0.0.1");
     let Err(why) = Process::try_serve(&data.path().join("b"), &["--join", &join]) else { panic!("it was let in") };
     assert!(
-        why.contains("this node tells others to reach it at 0.0.0.0:") && why.contains("--advertise HOST"),
+        why.contains("this node advertises the wildcard address 0.0.0.0:") && why.contains("--advertise HOST"),
         "{why}"
     );
 }
@@ -107,5 +107,5 @@ fn what_cannot_be_reached_is_said_before_anything_starts() {
     let mut nobody = Command::new(env!("CARGO_BIN_EXE_dotted"));
     let nobody = nobody.args(["serve", "--in-memory", "--listen", "127.0.0.1:0", "--join", "no-such-host.invalid:1"]);
     let why = refused(&nobody.output().expect("it runs"));
-    assert!(why.contains("no-such-host.invalid:1 is no address, and no name that is known here"), "{why}");
+    assert!(why.contains("cannot resolve no-such-host.invalid:1"), "{why}");
 }

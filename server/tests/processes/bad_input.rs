@@ -70,7 +70,7 @@ fn wrong_commands_arities_types_and_numbers_have_the_texts_clients_know() {
         ("HELLO 4", "NOPROTO unsupported protocol version"),
         ("SET s v WRONG", "ERR syntax error"),
         ("SCAN x", "ERR invalid cursor"),
-        ("DOT.WITH R 4 W 1 GET s", "ERR the key has 1 owners: no more can answer (R, PR) or take a write (W, PW, DW)"),
+        ("DOT.WITH R 4 W 1 GET s", "ERR the key has 1 owners: R, PR, W, PW and DW cannot be higher than that"),
         ("DOT.SET s rubbish v", "BADCONTEXT the context is damaged or not a context at all"),
         ("DOT.FAULT CUT nobody", "ERR no node is called 'nobody'"),
         (
@@ -153,7 +153,7 @@ fn a_request_of_http_ends_its_connection_before_its_body_is_taken_for_commands()
     for request in ["POST / HTTP/1.1\r\nX: y\r\n\r\nFLUSHALL\r\n", "GET / HTTP/1.1\r\nHost: here\r\n\r\nFLUSHALL\r\n"] {
         let mut client = node.client();
         client.send(request.as_bytes());
-        while !client.receive_text().contains("this is a request of HTTP") {}
+        while !client.receive_text().contains("HTTP request on the RESP port") {}
         assert!(client.is_closed());
     }
     assert_eq!(node.client().run("GET k"), "v");
@@ -173,14 +173,14 @@ fn without_a_password_clients_of_other_machines_are_told_why_they_are_refused() 
     };
     let closed = serve("closed", &[]);
     let mut refused = closed.client();
-    assert!(refused.receive_text().starts_with("DENIED this node asks for no password"));
+    assert!(refused.receive_text().starts_with("DENIED this node has no password"));
     assert!(refused.is_closed());
     // The tools send several commands at once, and are answered once.
     for tool in ["status", "bench"] {
         let mut command = std::process::Command::new(env!("CARGO_BIN_EXE_dotted"));
         let said = command.args([tool, "--node", &closed.address]).output().expect("it runs");
         let why = String::from_utf8_lossy(&said.stderr);
-        assert!(!said.status.success() && why.contains("DENIED this node asks for no password"), "{tool}: {why}");
+        assert!(!said.status.success() && why.contains("DENIED this node has no password"), "{tool}: {why}");
     }
     let (open, asks) = (serve("open", &["--unprotected"]), serve("asks", &["--requirepass", "sesame"]));
     assert_eq!(open.client().run("PING"), "PONG");
@@ -246,7 +246,7 @@ fn idle_connections_leave_files_for_the_storage() {
     let mut client = node.client();
     let mut idle: Vec<_> = (0..350).map(|_| node.client()).collect();
     assert_eq!(idle[349].receive_text(), "ERR max number of clients reached");
-    node.until_logged("150 clients are taken, not 10000");
+    node.until_logged("accepting at most 150 clients, not 10000");
     let value = "v".repeat(100_000);
     (0..600).for_each(|n| assert_eq!(client.call(&["SET", &format!("k{n}"), &value]), "OK"));
 }
@@ -261,6 +261,6 @@ fn a_password_that_the_file_of_users_overrules_is_not_passed_over() {
         Process::try_serve(&data.path().join("node"), &["--aclfile", file.to_str().unwrap(), "--requirepass", "new"])
     };
     let why = serve("user default on nopass ~* &* +@all\n").err().unwrap();
-    assert!(why.contains("leave one of the two out"), "{why}");
-    serve("user default on >old ~* &* +@all\n").unwrap().until_logged("--requirepass lets nobody in");
+    assert!(why.contains("remove one of the two"), "{why}");
+    serve("user default on >old ~* &* +@all\n").unwrap().until_logged("--requirepass is not a valid password");
 }

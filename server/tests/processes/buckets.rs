@@ -93,7 +93,7 @@ fn what_makes_no_sense_is_refused() {
     for number in 0..256 {
         assert_eq!(client.run(&format!("DOT.BUCKET SET p{number} R 1")), "OK");
     }
-    assert!(client.run("DOT.BUCKET SET q R 1").contains("there are 256 buckets"));
+    assert!(client.run("DOT.BUCKET SET q R 1").contains("the limit of 256 buckets"));
     assert_eq!(client.run("DOT.BUCKET SET p7 R 1 W 1"), "OK");
     assert!(client.run("DOT.BUCKET SET p8 W 5").starts_with("ERR keys have 3 owners"));
     // While there are fewer nodes, one that asks for more fails its requests as DOT.WITH does.

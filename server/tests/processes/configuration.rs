@@ -58,8 +58,8 @@ fn what_is_no_setting_is_refused_with_where_it_stands() {
     for (text, expected) in [
         ("\n\ndurabilty = 1\n", "line 3: there is no setting durabilty: perhaps durability"),
         ("peer_listen = \"127.0.0.1:1\"", "line 1: there is no setting peer_listen: perhaps peer-listen"),
-        ("zzz = 1", "line 1: there is no setting zzz: `dotted serve --print-config` shows those there are"),
-        ("config = \"x\"", "line 1: config is a flag, and no setting of a file"),
+        ("zzz = 1", "line 1: there is no setting zzz: `dotted serve --print-config` lists all settings"),
+        ("config = \"x\"", "line 1: config is a command-line flag and cannot be set in the file"),
         ("name = \"a\"\nreplicas = 12", "line 2: invalid value '12' for '--replicas <REPLICAS>': 12 is not in 1..=9"),
         (
             "durability = \"sometimes\"",
@@ -67,15 +67,15 @@ fn what_is_no_setting_is_refused_with_where_it_stands() {
         ),
         (
             "listen = 99999",
-            "line 1: invalid value '99999' for '--listen <HOST:PORT>': invalid socket address syntax: it takes a host and a port, as in 127.0.0.1:6379",
+            "line 1: invalid value '99999' for '--listen <HOST:PORT>': invalid socket address syntax: expected a host and a port, as in 127.0.0.1:6379",
         ),
         ("faults = \"perhaps\"", "line 1: invalid value 'perhaps' for '--faults <yes|no>'"),
-        ("name = 1.5", "line 1: name takes a text, a whole number, or true or false"),
-        ("name = [\"a\"]", "line 1: name takes a text"),
+        ("name = 1.5", "line 1: name takes a string, an integer or a boolean"),
+        ("name = [\"a\"]", "line 1: name takes a string"),
         ("[serve]\nname = \"a\"", "line 1: there is no setting serve"),
-        ("name = ", "line 1: this is no TOML: "),
-        ("name = \"a\"\nname = \"b\"", "line 2: this is no TOML: duplicate key"),
-        ("replicas = 99999999999999999999", "line 1: replicas: 99999999999999999999 is too large a number"),
+        ("name = ", "line 1: invalid TOML: "),
+        ("name = \"a\"\nname = \"b\"", "line 2: invalid TOML: duplicate key"),
+        ("replicas = 99999999999999999999", "line 1: replicas: 99999999999999999999 is too large"),
     ] {
         let path = file(&directory, text);
         let why = refused(&dotted(&["serve", "--config", path.to_str().unwrap()]));
@@ -88,7 +88,7 @@ fn what_is_no_setting_is_refused_with_where_it_stands() {
     let why = refused(&dotted_with(&["serve"], &[("DOTTED_FAULTS", "perhaps")]));
     assert!(why.contains("the variable DOTTED_FAULTS: invalid value 'perhaps'"), "{why}");
     let why = refused(&dotted(&["serve", "--log-level", "loud=?"]));
-    assert!(why.contains("it takes error, warn, info, debug, trace"), "{why}");
+    assert!(why.contains("expected error, warn, info, debug, trace"), "{why}");
 }
 
 #[test]

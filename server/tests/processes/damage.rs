@@ -87,8 +87,8 @@ fn a_damaged_node_of_a_cluster_sets_its_records_aside_and_is_filled_again_by_the
         c = Process::serve(&data, &["--name", "c"]);
         let log = c.log();
         assert!(log.contains("is damaged") || log.contains("are gone"), "{log}");
-        assert!(log.contains("the other nodes fill it again"), "{log}");
-        c.until_logged("the node is whole again: all of its 1024 partitions are filled");
+        assert!(log.contains("it bootstraps from the other nodes"), "{log}");
+        c.until_logged("recovery is complete: all 1024 partitions are bootstrapped");
         assert!(lives.insert(incarnation(&c)), "an incarnation of its own");
         if let Some(damaged) = damaged {
             let kept = aside(&data);
@@ -138,13 +138,13 @@ fn nodes_that_are_all_damaged_at_once_do_not_begin_with_nothing() {
     }
     let nodes = [0, 1, 2].map(|at| serve(at, &[]));
     for node in &nodes {
-        assert!(node.log().contains("the other nodes fill it again"), "{}", node.log());
+        assert!(node.log().contains("it bootstraps from the other nodes"), "{}", node.log());
         node.client()
             .until("INFO", |info| info.lines().any(|line| line.starts_with("alive:") && line.split(',').count() == 3));
     }
     std::thread::sleep(Duration::from_secs(4));
     for node in &nodes {
-        assert!(!node.log().contains("is whole again"), "{}", node.log());
+        assert!(!node.log().contains("recovery is complete"), "{}", node.log());
         let mut client = node.client();
         assert_eq!(client.info("partitions_serving"), "0");
         let said = client.run("SET new v");
@@ -331,11 +331,11 @@ fn what_a_running_node_finds_damaged_is_read_from_the_others_and_mended_when_it_
     }
     assert_eq!(own.info("damage_met"), "1");
     let advice = crate::support::dotted(&["doctor", "--node", &a.address]).stdout;
-    assert!(String::from_utf8_lossy(&advice).contains("FAIL  c has met damaged records"));
+    assert!(String::from_utf8_lossy(&advice).contains("FAIL  c found damaged records"));
     c.terminate();
     c.wait();
     c = Process::serve(&data, &["--name", "c"]);
-    c.until_logged("the node is whole again: all of its 1024 partitions are filled");
+    c.until_logged("recovery is complete: all 1024 partitions are bootstrapped");
     let mut own = c.client();
     assert_eq!(own.info("damage_met"), "0");
     for n in 0..200 {
@@ -355,7 +355,7 @@ fn a_scrub_finds_damage_to_what_a_running_node_has_in_memory() {
         let scrub = || dotted(&["scrub", "--wait", "--node", &node.address]);
         said(&scrub());
         damage(&records_file(folder.path(), engine), &["value-7-"]);
-        assert!(refused(&scrub()).contains("damaged records were met"), "{engine}");
+        assert!(refused(&scrub()).contains("damaged records were found"), "{engine}");
         assert_eq!(node.client().run("GET key7"), "value-7-", "{engine}: it can still be saved");
     }
 }
@@ -370,7 +370,7 @@ fn a_key_whose_value_is_cut_off_is_named() {
     let journal = records_file(folder.path(), "fjall");
     let bytes = fs::read(&journal).unwrap();
     fs::write(&journal, &bytes[..bytes.windows(5).position(|word| word == b"-and-").unwrap()]).unwrap();
-    Process::serve(folder.path(), &[]).until_logged("keys that have lost something: cart");
+    Process::serve(folder.path(), &[]).until_logged("keys that lost data: cart");
 }
 
 #[test]
@@ -381,6 +381,6 @@ fn a_scrub_notices_a_file_that_was_removed_under_a_running_node() {
         assert_eq!(node.client().run("SET cart milk"), "OK");
         fs::remove_file(records_file(folder.path(), engine)).unwrap();
         let said = refused(&dotted(&["scrub", "--wait", "--node", &node.address]));
-        assert!(said.contains("damaged records were met"), "{engine}: {said}");
+        assert!(said.contains("damaged records were found"), "{engine}: {said}");
     }
 }

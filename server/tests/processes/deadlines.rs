@@ -20,7 +20,7 @@ fn a_command_that_has_waited_for_its_time_is_not_begun() {
     sleep(Duration::from_millis(400));
     node.signal("CONT");
     let refused = hasty.receive_text();
-    assert!(refused.starts_with("BUSY too much waits at this node: ") && refused.contains(" of 200 ms"), "{refused}");
+    assert!(refused.starts_with("BUSY this node is overloaded: ") && refused.contains(" its 200 ms"), "{refused}");
     assert_eq!([hasty.receive_text(), hasty.receive_text()], ["before", "PONG"]);
     assert_eq!(patient.receive_text(), "OK", "who has set himself no time is answered, however late");
     hasty.until("DOT.WITH TIMEOUT 200 SET key later", |said| said == "OK");

@@ -85,5 +85,5 @@ fn the_container_runs_what_there_is_as_nobody_special() {
     let data = tempfile::tempdir().unwrap();
     let node = crate::support::Process::serve(data.path(), &["--in-memory"]);
     let command = health.replace("\"$DOTTED_LISTEN\"", &node.address);
-    assert!(said(&dotted(&command.split(' ').collect::<Vec<_>>())).ends_with(" answers\n"));
+    assert!(said(&dotted(&command.split(' ').collect::<Vec<_>>())).ends_with(" is alive\n"));
 }

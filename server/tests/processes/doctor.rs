@@ -17,14 +17,14 @@ fn a_healthy_cluster_is_found_well_with_what_is_for_demonstrations_only() {
     let shown = said(&dotted(&["doctor", "--node", &a.address]));
     assert!(lines(&shown, "FAIL").is_empty(), "{shown}");
     for expected in [
-        "OK    a answers at 127.0.0.1:",
-        "OK    all 3 members hear each other",
-        "OK    every member that answers is dotted ",
+        "OK    a responds at 127.0.0.1:",
+        "OK    all 3 members can reach each other",
+        "OK    every reachable member runs dotted ",
         "OK    placement is automatic",
         "OK    every partition has its 3 replicas",
-        "OK    b takes clients of its own machine only",
+        "OK    b accepts local clients only",
         "WARN  c lets clients cut its links (--faults)",
-        "OK    c answers writes when they are on disk",
+        "OK    c acknowledges writes once they are on disk",
     ] {
         assert!(shown.lines().any(|line| line.starts_with(expected)), "{expected} in {shown}");
     }
@@ -50,17 +50,17 @@ fn a_member_that_is_gone_fails_with_what_to_do() {
     let shown = String::from_utf8_lossy(&output.stdout).into_owned();
     let failed = lines(&shown, "FAIL");
     assert!(
-        failed[0].starts_with("FAIL  c does not answer at 127.0.0.1:") && failed[0].contains("dotted replace c NEW"),
+        failed[0].starts_with("FAIL  c does not respond at 127.0.0.1:") && failed[0].contains("dotted replace c NEW"),
         "{shown}"
     );
-    assert!(failed[1].contains("a does not hear c"), "{shown}");
-    assert!(refused(&output).contains("2 checks have failed: see FAIL above"));
+    assert!(failed[1].contains("a cannot reach c"), "{shown}");
+    assert!(refused(&output).contains("2 checks failed: see FAIL above"));
     let other = tempfile::tempdir().unwrap();
     let _other = Process::serve(other.path(), &["--listen", &c.address, "--peer-listen", "127.0.0.1:0", "--name", "x"]);
     let shown = String::from_utf8_lossy(&dotted(&["doctor", "--node", &a.address]).stdout).into_owned();
-    assert!(lines(&shown, "FAIL")[0].contains("x answers at") && shown.contains(", where c was"), "{shown}");
+    assert!(lines(&shown, "FAIL")[0].contains("x responds at") && shown.contains(" instead of c:"), "{shown}");
     let nobody = refused(&dotted(&["doctor", "--node", "127.0.0.1:1"]));
-    assert!(nobody.contains("no server answers at 127.0.0.1:1"), "{nobody}");
+    assert!(nobody.contains("no server responds at 127.0.0.1:1"), "{nobody}");
 }
 
 #[test]
@@ -72,13 +72,13 @@ fn what_endangers_data_or_lets_strangers_in_is_said() {
     let shown = String::from_utf8_lossy(&output.stdout).into_owned();
     assert!(!output.status.success(), "{shown}");
     assert!(
-        lines(&shown, "FAIL")[0].contains("takes anybody's commands (--unprotected, no password): set --requirepass"),
+        lines(&shown, "FAIL")[0].contains("accepts commands from any host (--unprotected, no password): set --requirepass"),
         "{shown}"
     );
     for expected in [
         "each partition has 1 of its 3 replicas: add nodes",
         "keeps nothing on disk",
-        "which is no address: say with --advertise",
+        "to other nodes: set --advertise",
     ] {
         assert!(lines(&shown, "WARN").iter().any(|line| line.contains(expected)), "{expected} in {shown}");
     }
@@ -98,7 +98,7 @@ fn what_endangers_data_or_lets_strangers_in_is_said() {
     );
     let address = closed.address.replace("0.0.0.0", "127.0.0.1");
     let shown = said(&dotted(&["doctor", "--node", &address, "--password", "sesame"]));
-    assert!(lines(&shown, "OK").iter().any(|line| line.contains("asks for a password")), "{shown}");
+    assert!(lines(&shown, "OK").iter().any(|line| line.contains("requires a password")), "{shown}");
     assert!(
         lines(&shown, "WARN").iter().any(|line| line.contains("before they are on disk (--durability interval)")),
         "{shown}"
@@ -117,7 +117,7 @@ fn two_layouts_at_once_and_members_that_do_not_hear_each_other_are_found() {
     let shown = String::from_utf8_lossy(&output.stdout).into_owned();
     let failed = lines(&shown, "FAIL");
     assert!(
-        failed.iter().any(|line| line.contains("a does not hear b, c; b does not hear a; c does not hear a")),
+        failed.iter().any(|line| line.contains("a cannot reach b, c; b cannot reach a; c cannot reach a")),
         "{shown}"
     );
     for (client, zone) in [(&mut at_a, "x"), (&mut at_b, "y")] {
@@ -129,5 +129,5 @@ fn two_layouts_at_once_and_members_that_do_not_hear_each_other_are_found() {
     at_a.until("DOT.LAYOUT SHOW", |shown| shown.contains("several layouts"));
     let output = dotted(&["doctor", "--node", &a.address]);
     let shown = String::from_utf8_lossy(&output.stdout).into_owned();
-    assert!(lines(&shown, "WARN").iter().any(|line| line.contains("2 layouts were committed at once")), "{shown}");
+    assert!(lines(&shown, "WARN").iter().any(|line| line.contains("2 layouts were committed concurrently")), "{shown}");
 }

@@ -33,7 +33,7 @@ fn what_is_under_way_is_answered_and_nobody_new_comes_in() {
     assert!(began.elapsed() >= Duration::from_millis(300), "it was under way");
     assert!(client.is_closed());
     assert!(a.wait().success());
-    assert!(a.log().contains("what is under way is answered"), "{}", a.log());
+    assert!(a.log().contains("finishing the commands in flight"), "{}", a.log());
     let mut at_b = b.client();
     at_b.run("DOT.FAULT HEAL");
     assert_eq!(at_b.until("GET k", |value| value == "1"), "1");
@@ -82,8 +82,8 @@ fn nobody_is_waited_for_beyond_the_limit_or_a_second_signal() {
         assert!(a.wait().success());
         // That the other is not heard any more may have been noticed first: then it was answered.
         while !client.is_closed() {}
-        a.until_logged("everything that was answered is on disk");
-        let gave_up = a.log().contains("not everybody was answered within --drain-ms");
+        a.until_logged("all acknowledged writes are on disk");
+        let gave_up = a.log().contains("some connections did not finish within --drain-ms");
         assert_eq!(gave_up, signals == 1, "{}", a.log());
     }
 }

@@ -105,7 +105,7 @@ fn a_damaged_directory_can_be_refused_with_a_reason_and_left_as_it_is() {
     bytes[middle..middle + 64].iter_mut().for_each(|byte| *byte ^= 0x5a);
     std::fs::write(&journal, &bytes).unwrap();
     let output = Process::try_serve(data.path(), &["--when-damaged", "refuse"]).err().expect("refused");
-    assert!(output.contains("is damaged and was left as it is"), "{output}");
+    assert!(output.contains("is damaged and was left unchanged"), "{output}");
     assert_eq!(std::fs::read(&journal).unwrap(), bytes);
 }
 

@@ -212,7 +212,7 @@ fn types_are_json_and_change_at_once() {
     let long = br#"["SET", "big", 123456789012345678901234567890]"#;
     assert_eq!(http.ask("POST", "/command", &[("Content-Type", "application/json")], long).status, 400);
     assert_eq!(http.post("/types/visits", &json!({ "increment": u64::MAX })).status, 409);
-    assert!(node.client().run("PUBLISH __dot__:merges forged").starts_with("ERR merges are said by the nodes"));
+    assert!(node.client().run("PUBLISH __dot__:merges forged").starts_with("ERR this channel is reserved"));
 }
 
 #[test]

@@ -129,7 +129,7 @@ fn a_node_that_does_not_answer_is_skipped_and_found_again_with_all_it_missed() {
     let mut c = join(dirs[2].path(), &a, "c");
     wait_until_filled(&c, 3);
     c.kill();
-    a.until_logged("c does not answer any more");
+    a.until_logged("c is unreachable");
     let mut client = a.client();
     client.until("INFO", |info| {
         info.contains("alive:") && !info.lines().any(|line| line.starts_with("alive:") && line.contains('c'))
@@ -225,7 +225,7 @@ fn a_node_that_was_removed_while_it_was_dead_takes_no_client_any_more() {
     early.write_all(b"SET k v\r\n").unwrap();
     assert_eq!(c.wait().code(), Some(78), "whoever supervises it is told that a restart does not help");
     assert!(!early.read_to_string(&mut String::new()).is_ok_and(|read| read > 0), "and has said nothing to anybody");
-    c.until_logged("it was removed from the cluster while it did not answer");
+    c.until_logged("it was removed from the cluster while it was unreachable");
 }
 
 /// The story: the link was there still when the cut was over. The node that had been removed meanwhile went on for good,
@@ -250,7 +250,7 @@ fn a_node_that_was_removed_while_it_was_cut_off_ends_when_it_is_heard_and_can_be
     assert_eq!(client.run(&format!("DOT.LAYOUT COMMIT {plan}")), "OK");
     assert_eq!(client.run("DOT.FAULT HEAL"), "OK");
     assert_eq!(c.wait().code(), Some(78), "whoever supervises it is told that a restart does not help");
-    c.until_logged("it was removed from the cluster while it did not answer");
+    c.until_logged("it was removed from the cluster while it was unreachable");
     let alone = Process::serve(dirs[2].path(), &["--name", "c", "--alone"]);
     assert_eq!(alone.client().run("GET only-here"), "v");
     assert_eq!(alone.client().info("members"), "1");
@@ -267,7 +267,7 @@ fn keys_of_a_lone_time_come_along_only_if_that_is_asked_for() {
     assert_eq!(alone.client().run("SADD cart bread"), "1");
     drop(alone);
     let refused = Process::try_serve(dirs[1].path(), &["--join", &first.peer_address()]).err().expect("refused");
-    assert!(refused.contains("start it with --bring-keys if they are to come along"), "{refused}");
+    assert!(refused.contains("start it with --bring-keys to merge them"), "{refused}");
     assert_eq!(first.client().run("SCARD cart"), "1");
     let _joined = Process::serve(dirs[1].path(), &["--join", &first.peer_address(), "--bring-keys"]);
     first.client().until("SCARD cart", |count| count == "2");
@@ -283,7 +283,7 @@ fn a_node_with_keys_joins_no_cluster_that_looks_for_them_elsewhere() {
         drop(alone);
         let first = Process::serve(dirs[1].path(), theirs);
         let refused = Process::try_serve(dirs[0].path(), &["--join", &first.peer_address()]).err().expect("refused");
-        assert!(refused.contains("none of them would be found there"), "{refused}");
+        assert!(refused.contains("the keys would not be found there"), "{refused}");
         let again = Process::serve(dirs[0].path(), &[]);
         assert_eq!(again.client().run("GET mine"), "kept", "it is as it was");
         let empty = Process::serve(dirs[2].path(), &["--join", &first.peer_address()]);
@@ -386,7 +386,7 @@ fn a_node_that_does_not_reach_a_member_where_that_one_says_that_it_is_does_not_j
     let door = format!("127.0.0.1:{}", crate::support::three_free_ports());
     let a = Process::serve(dirs[0].path(), &["--peer-listen", &door, "--peer-advertise", "127.0.0.1:9"]);
     let why = Process::try_serve(dirs[1].path(), &["--join", &door]).err().expect("it would hear nobody");
-    assert!(why.contains(&format!("the node at {door} tells others to reach it at 127.0.0.1:9")), "{why}");
+    assert!(why.contains(&format!("the node at {door} advertises 127.0.0.1:9")), "{why}");
     assert_eq!(a.client().info("members"), "1");
 }
 

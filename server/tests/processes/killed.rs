@@ -197,6 +197,6 @@ fn where_no_owner_answers_nothing_is_decided_by_what_is_not_found() {
         format!("ZMSCORE {ranking} m q"),
     ] {
         let said = client.run(&command);
-        assert!(said.starts_with("NOQUORUM 0/1 owners answered: nobody; not: other; "), "{command}: {said}");
+        assert!(said.starts_with("NOQUORUM 0/1 owners answered: none; no answer: other; "), "{command}: {said}");
     }
 }

@@ -142,7 +142,7 @@ fn two_layouts_committed_at_once_are_both_honoured_until_one_more_is_committed()
     commit(&mut other);
     assert_eq!(one.run("DOT.FAULT HEAL"), "OK");
     for client in [&mut one, &mut other] {
-        let shown = client.until("DOT.LAYOUT SHOW", |shown| shown.contains("several layouts were committed at once"));
+        let shown = client.until("DOT.LAYOUT SHOW", |shown| shown.contains("several layouts were committed concurrently"));
         assert_eq!(shown.lines().filter(|line| *line == "commit").count(), 2, "{shown}");
     }
     for n in 0..50 {
@@ -169,11 +169,11 @@ fn what_cannot_be_staged_is_refused_with_the_reason() {
             "STAGE n0 REMOVE",
             "ERR n0 answers: stage LEAVE, so that it hands over what it has, or stop it if it has left",
         ),
-        ("STAGE n0 CAPACITY many", "ERR a capacity of 'many': it has to be 1 to 1000000"),
+        ("STAGE n0 CAPACITY many", "ERR invalid capacity 'many': it must be 1 to 1000000"),
         ("STAGE n0 CAPACITY 0", "ERR a capacity of 0: it has to be 1 to 1000000"),
         ("STAGE REPLICAS 17", "ERR 17 replicas: it has to be 1 to 9"),
         ("STAGE REPLICAS x", "ERR REPLICAS takes a number, 1 to 9"),
-        ("COMMIT next", "ERR COMMIT takes the plan that DOT.LAYOUT PLAN has shown"),
+        ("COMMIT next", "ERR COMMIT takes the plan id that DOT.LAYOUT PLAN returned"),
     ] {
         assert_eq!(client.run(&format!("DOT.LAYOUT {command}")), expected);
     }

@@ -37,7 +37,7 @@ fn a_layout_is_staged_shown_committed_and_waited_for() {
     let [a, b, _c] = three_nodes(data.path());
     let shown = said(&run(&["layout", "show"], &b));
     assert!(
-        shown.starts_with("placement automatic: every member bears the same; 3 replicas of each partition\n"),
+        shown.starts_with("placement automatic: every member has the same capacity; 3 replicas of each partition\n"),
         "{shown}"
     );
     assert_eq!(row(&shown, "b")[1..], ["yes", "default", "1", "1024", "1024", "0", "0"], "{shown}");
@@ -57,17 +57,17 @@ fn a_layout_is_staged_shown_committed_and_waited_for() {
     let other = refused(&run(&["layout", "commit", "1234"], &a));
     assert!(other.contains("that is not the plan as it is now"), "{other}");
     let committed = said(&run(&["layout", "commit", &id, "--wait", "--timeout", "20"], &a));
-    assert!(committed.starts_with("committed\neverything is where it should be, after "), "{committed}");
+    assert!(committed.starts_with("committed\nall partitions are in place after "), "{committed}");
     let shown = said(&run(&["layout", "show"], &a));
     assert!(shown.starts_with("placement committed (a."), "{shown}");
     assert_eq!(row(&shown, "c")[1..], ["yes", "default", "1", "512", "512", "0", "0"], "{shown}");
 
     said(&run(&["layout", "stage", "a", "--leave"], &a));
-    assert_eq!(said(&run(&["layout", "revert"], &a)), "nothing is staged any more\n");
+    assert_eq!(said(&run(&["layout", "revert"], &a)), "staged changes discarded\n");
     assert!(said(&run(&["layout", "show"], &a)).ends_with("staged here: nothing\n"));
     for (wrong, why) in [
         (&["layout", "stage", "nobody", "--leave"][..], "no node is called 'nobody'"),
-        (&["layout", "stage", "a"], "say what is to change: --zone, --capacity, --leave or --remove"),
+        (&["layout", "stage", "a"], "specify a change: --zone, --capacity, --leave or --remove"),
         (&["layout", "stage", "a", "--leave", "--zone", "x"], "cannot be used with"),
         (&["layout", "stage"], "required arguments were not provided"),
         (&["layout", "stage", "a", "--remove"], "a answers: stage LEAVE"),
@@ -88,33 +88,33 @@ fn a_member_joins_leaves_and_is_removed() {
     }
     let why = refused(&run(&["join", "d"], &a));
     assert!(
-        why.contains("no member is called d (there are a, b, c): start it with `dotted serve --name d --join"),
+        why.contains("no member is named d (members: a, b, c): start it with `dotted serve --name d --join"),
         "{why}"
     );
     let mut d = join(data.path(), "d", &a);
     b.until_four_share();
     let automatic = said(&run(&["join", "d"], &b));
-    assert!(automatic.starts_with("placement is automatic: d has had its share since it joined"), "{automatic}");
+    assert!(automatic.starts_with("placement is automatic: d got its share when it joined"), "{automatic}");
 
     let shown = said(&run(&["join", "d", "--zone", "attic", "--capacity", "3"], &b));
     assert_eq!(row(&shown, "d")[1..3], ["attic", "3"], "{shown}");
-    assert!(shown.ends_with("nothing has changed: with --yes this is committed\n"), "{shown}");
+    assert!(shown.ends_with("nothing has changed: add --yes to commit this plan\n"), "{shown}");
     assert!(
         said(&run(&["layout", "show"], &b)).ends_with("staged here: nothing\n"),
         "nor is it left for another commit"
     );
     said(&run(&["layout", "stage", "c", "--leave"], &b));
     let why = refused(&run(&["join", "d", "--capacity", "3", "--yes"], &b));
-    assert!(why.contains("something else is staged at this node already (c LEAVE)"), "{why}");
+    assert!(why.contains("other changes are already staged on this node (c LEAVE)"), "{why}");
     said(&run(&["layout", "revert"], &b));
     assert!(said(&run(&["layout", "show"], &a)).starts_with("placement automatic"), "nothing is committed");
     let joined = said(&run(&["join", "d", "--zone", "attic", "--capacity", "3", "--yes"], &b));
-    assert!(joined.contains("committed\neverything is where it should be"), "{joined}");
+    assert!(joined.contains("committed\nall partitions are in place"), "{joined}");
     assert_eq!(row(&said(&run(&["layout", "show"], &b)), "d")[4..], ["1024", "1024", "0", "0"]);
 
     let left = said(&run(&["leave", "d", "--yes"], &b));
     assert!(
-        left.contains("d holds nothing any more and can be stopped; then: dotted layout stage d --remove"),
+        left.contains("d holds no partitions and can be stopped; then: dotted layout stage d --remove"),
         "{left}"
     );
     assert_eq!(row(&said(&run(&["layout", "show"], &b)), "d"), ["d", "yes", "0", "0", "0", "0"]);
@@ -122,7 +122,7 @@ fn a_member_joins_leaves_and_is_removed() {
     assert!(d.wait().success());
     b.client().until("DOT.LAYOUT SHOW", |shown| shown.matches("alive\n1").count() == 3);
     let why = refused(&run(&["leave", "d"], &b));
-    assert!(why.contains("d does not answer and cannot hand over"), "{why}");
+    assert!(why.contains("d is unreachable and cannot hand off"), "{why}");
     said(&run(&["layout", "stage", "d", "--remove"], &b));
     said(&run(&["layout", "commit", "--yes", "--wait"], &b));
     assert_eq!(said(&run(&["layout", "show"], &b)).lines().count(), 6);
@@ -141,7 +141,7 @@ fn a_member_takes_the_place_of_one_that_leaves_or_is_gone() {
     let _d = join(data.path(), "d", &a);
     a.client().until("DOT.LAYOUT SHOW", |shown| shown.matches("alive\n1").count() == 4);
     let why = refused(&run(&["replace", "c", "c"], &a));
-    assert!(why.contains("c cannot take its own place"), "{why}");
+    assert!(why.contains("c cannot replace itself"), "{why}");
     let shown = said(&run(&["replace", "c", "d", "--yes"], &a));
     assert!(shown.contains("c can be stopped; then: dotted layout stage c --remove"), "{shown}");
     let layout = said(&run(&["layout", "show"], &a));
@@ -151,7 +151,7 @@ fn a_member_takes_the_place_of_one_that_leaves_or_is_gone() {
     b.kill();
     a.client().until("DOT.LAYOUT SHOW", |shown| shown.matches("alive\n1").count() == 3);
     let timed = refused(&run(&["replace", "d", "b"], &a));
-    assert!(timed.contains("b does not answer: start it first"), "{timed}");
+    assert!(timed.contains("b is unreachable: start it first"), "{timed}");
     said(&run(&["replace", "b", "c", "--yes"], &a));
     let layout = said(&run(&["layout", "show"], &a));
     assert!(!layout.lines().any(|line| line.starts_with("b ")), "{layout}");
@@ -164,13 +164,13 @@ fn every_member_begins_a_scrub_or_it_is_said_which_does_not() {
     let data = tempfile::tempdir().unwrap();
     let [a, b, mut c] = three_nodes(data.path());
     let shown = said(&run(&["scrub"], &a));
-    assert!(["a", "b", "c"].iter().all(|node| row(&shown, node)[1] == "begun"), "{shown}");
-    assert_eq!(said(&run(&["scrub", "--only-this"], &b)).matches("begun").count(), 1);
+    assert!(["a", "b", "c"].iter().all(|node| row(&shown, node)[1] == "started"), "{shown}");
+    assert_eq!(said(&run(&["scrub", "--only-this"], &b)).matches("started").count(), 1);
     let waited = said(&run(&["scrub", "--wait"], &a));
-    assert!(waited.contains("everything has been read, after "), "{waited}");
+    assert!(waited.contains("scrub finished after "), "{waited}");
     c.kill();
     let why = refused(&run(&["scrub"], &a));
-    assert!(why.contains("no scrub at c"), "{why}");
+    assert!(why.contains("could not start a scrub on c"), "{why}");
 }
 
 #[test]
@@ -186,11 +186,11 @@ fn in_a_planned_cluster_who_joins_bears_nothing_before_that_is_committed() {
     assert_eq!(row(&shown, "b"), ["b", "yes", "0", "0", "0", "0"], "{shown}");
     let advice = String::from_utf8(run(&["doctor"], &a).stdout).expect("text");
     assert!(
-        advice.contains("has 1 of its 3 replicas") && advice.contains("b bears nothing yet: dotted join b"),
+        advice.contains("has 1 of its 3 replicas") && advice.contains("b has no partitions yet: dotted join b"),
         "{advice}"
     );
     let joined = said(&run(&["join", "b", "--yes"], &a));
-    assert!(joined.contains("1024 replicas move") && joined.contains("everything is where it should be"), "{joined}");
+    assert!(joined.contains("1024 replicas move") && joined.contains("all partitions are in place"), "{joined}");
     assert_eq!(a.client().run("DOT.WITH R 2 PR 2 GET key"), "value");
 }
 
@@ -212,6 +212,6 @@ fn who_waits_at_a_node_that_is_killed_is_told_where_to_look() {
     assert!(lines.any(|line| line.unwrap() == "committed"));
     a.kill();
     let refused = refused(&waiting.wait_with_output().unwrap());
-    assert!(refused.contains("the cluster goes on without it") && refused.contains("layout show"), "{refused}");
+    assert!(refused.contains("the moves continue") && refused.contains("layout show"), "{refused}");
     c.kill();
 }

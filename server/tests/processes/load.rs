@@ -98,14 +98,14 @@ fn it_ends_in_time_shows_a_table_and_says_what_was_refused() {
     client.run("RPUSH dotted-bench:number:0 x");
     let output = dotted(&["bench", "--node", &node.address, "--requests", "10", "--keys", "1", "--commands", "incr"]);
     assert!(String::from_utf8_lossy(&output.stdout).contains("incr     10        10 "), "{output:?}");
-    assert!(refused(&output).contains("incr was refused, the first time with: WRONGTYPE"), "{output:?}");
+    assert!(refused(&output).contains("incr failed; the first error was: WRONGTYPE"), "{output:?}");
 
     for (wrong, why) in [
         (&["--commands", "flushall"][..], "invalid value 'flushall' for '--commands <COMMANDS>'"),
         (&["--clients", "0"], "0 is not in 1..=10000"),
         (&["--seconds", "1", "--requests", "1"], "cannot be used with"),
         (&["--pipeline", "1024", "--value-bytes", "1000000"], "choose a smaller --pipeline or --value-bytes"),
-        (&["--node", "127.0.0.1:1"], "no server answers at 127.0.0.1:1"),
+        (&["--node", "127.0.0.1:1"], "no server responds at 127.0.0.1:1"),
     ] {
         let said = refused(&dotted(&[&["bench"], wrong].concat()));
         assert!(said.contains(why), "{said}");

@@ -181,13 +181,13 @@ fn a_member_that_lies_about_clocks_changes_nothing() {
         assert_eq!(client.run("GET k"), "v");
         client.until("SET l w", |reply| reply == "OK");
     }
-    node.until_logged("that is not true; nothing of it was taken");
+    node.until_logged("that this incarnation has not written");
 
     let to_come = Dot::new(Actor { node: greeting.node, incarnation: Incarnation(u32::MAX / 4) }, 1);
     let pull = Message::Pull(PartitionId::of_slot(7_629), [to_come].into_iter().collect());
     stream.write_all(&framed(&PeerFrame::Core(Box::new(pull)))).expect("it works");
     client.until("INFO", |info| info.contains("\r\npeer_claims:4\r\n"));
-    node.until_logged("liar speaks of events of a run that no member has told of");
+    node.until_logged("ignoring events from liar: no member has announced their incarnation");
 }
 
 /// A frame that a node has sent is no frame when it comes again, and none without those before it.
@@ -243,14 +243,14 @@ fn with_certificates_only_nodes_of_the_authority_come_in() {
     assert_eq!(second.client().run("DOT.WITH R 2 GET k"), "v");
     for flags in [others.peer_flags().as_slice(), &[]] {
         let refused = serve(&data.path().join("c"), &["--join", &join, "--name", "c"], flags).err();
-        assert!(refused.expect("it is no node of ours").contains("no node answers at the peer address"));
+        assert!(refused.expect("it is no node of ours").contains("no node responds at the peer address"));
     }
     // A client's certificate is no node's, though the same authority vouches for it.
     ours.certify("client", "somebody");
     let mut no_node = ours.peer_flags();
     (no_node[1], no_node[3]) = (ours.path("client.pem"), ours.path("client.key"));
     let refused = serve(&data.path().join("e"), &["--join", &join, "--name", "e"], &no_node).err();
-    assert!(refused.expect("it is a client").contains("its certificate is not made out to the name `dotted`"));
+    assert!(refused.expect("it is a client").contains("its certificate is not valid for the name `dotted`"));
     let mut wrong = ours.peer_flags();
     wrong[3] = ours.path("ca.pem");
     let unusable = serve(&data.path().join("d"), &[], &wrong);
@@ -324,7 +324,7 @@ fn members_outlive_a_stranger_at_the_address_of_one_of_them() {
     b.client().until("INFO", |info| info.contains("\r\npartitions_filling:0\r\n"));
     b.kill();
     let mut stray = serve("stray", 1, &[]);
-    a.until_logged("refuses to talk to this one");
+    a.until_logged("refuses this node, which keeps retrying");
     // Longer than a node whose own id is in use goes on.
     std::thread::sleep(std::time::Duration::from_secs(6));
     assert_eq!(a.client().run("PING"), "PONG");
@@ -403,7 +403,7 @@ fn a_frame_that_does_not_come_to_its_end_ends_its_connection() {
     let frame = framed(&PeerFrame::Gossip(Gossip::Beat { digest: 1, hears_you: true }));
     stream.write_all(&frame[..frame.len() - 1]).expect("it works");
     node.client().until("INFO", |info| info.contains("\r\npeer_frames_broken:1\r\n"));
-    node.until_logged("9 s have not brought the end");
+    node.until_logged("was still incomplete after 9 s");
     assert!(is_closed(stream));
 }
 

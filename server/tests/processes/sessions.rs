@@ -47,7 +47,7 @@ fn a_session_goes_on_at_another_node_and_is_told_rather_the_truth_than_something
 
     // Without a command it is for the connection; the story: a single word was refused.
     assert_eq!(at_c.run("DOT.WITH STRICT"), "OK");
-    assert!(at_c.run("DOT.WITH RECEIPT").starts_with("ERR RECEIPT is of one command"));
+    assert!(at_c.run("DOT.WITH RECEIPT").starts_with("ERR RECEIPT applies to a single command"));
     at_a.run("DOT.FAULT CUT c");
     assert!(at_c.run("DOT.WITH TIMEOUT 300 SET cart x").starts_with("NOQUORUM"));
 }

@@ -41,10 +41,10 @@ fn what_cannot_be_done_is_said_and_changes_nothing() {
     let mut client = node.client();
     client.run("MSET a 1 b 2");
     for (map, reduce, said) in [
-        ("return redis.call('SET', KEYS[1], 'x')", "return 1", "may look at them only"),
-        ("return {1}", "return 1", "names and values in turn"),
-        ("return {'n', 1}", "return redis.call('GET', 'a')", "there are no keys here"),
-        ("return {'n', 1}", "return {}", "a text or a whole number"),
+        ("return redis.call('SET', KEYS[1], 'x')", "return 1", "a map function is read-only"),
+        ("return {1}", "return 1", "alternating names and values"),
+        ("return {'n', 1}", "return redis.call('GET', 'a')", "a reduce script cannot call commands"),
+        ("return {'n', 1}", "return {}", "a string or an integer"),
         ("while true do end", "return 1", "took longer than 100 ms"),
         ("this is no Lua", "return 1", "Error compiling script"),
         ("return {'n', 1}", "this is no Lua", "Error compiling script"),
@@ -69,7 +69,7 @@ fn others_have_their_turn_and_a_sweep_ends_with_its_client() {
     }
     let slow = "redis.call('GET', KEYS[1]) for i = 1, 50000 do end return {'n', 1}";
     let limited = client.call(&["DOT.WITH", "TIMEOUT", "1", "DOT.MAPREDUCE", slow, "return 1"]);
-    assert_eq!(limited, "ERR not all keys were looked at within 1 ms (TIMEOUT)");
+    assert_eq!(limited, "ERR not all keys were visited within 1 ms (TIMEOUT)");
     let looked_at =
         |client: &mut crate::support::Client| client.info("keyspace_hits").parse::<u64>().expect("a number");
     let before = looked_at(&mut client);

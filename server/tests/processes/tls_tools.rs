@@ -44,7 +44,7 @@ fn every_tool_speaks_tls() {
     let run = |task: &[&str], to: &[&str]| dotted(&[task, to].concat());
     assert!(said(&run(&["status"], &whole)).contains("the cluster has 0 keys"));
     assert!(said(&run(&["layout", "show"], &whole)).contains("placement automatic"));
-    assert!(said(&run(&["doctor"], &whole)).contains("takes clients of its own machine only"));
+    assert!(said(&run(&["doctor"], &whole)).contains("accepts local clients only"));
     assert!(said(&run(&["bench", "--requests", "100", "--clients", "3"], &whole)).contains("set"));
     let from = format!("rediss://127.0.0.1:{source_port}");
     let import = ["import", &from, "--from-tls-ca", &other_ca, "--from-tls-name", "localhost"];
@@ -63,7 +63,7 @@ fn every_tool_speaks_tls() {
     let why = refused(&run(&["status", "--tls-name", "elsewhere"], &whole));
     assert!(why.contains("not valid for name"), "{why}");
     let why = refused(&dotted(&["status", "--node", &address]));
-    assert!(why.contains("say with --tls-ca FILE who vouches for the server"), "{why}");
+    assert!(why.contains("give the server's CA certificate with --tls-ca FILE"), "{why}");
     // Flags of TLS are for TLS: without it a password would go over the wire as it is.
     let plain = ["--node", &node.address, "--password", "sesame"];
     let why = refused(&run(&["status", "--tls-ca", &ca], &plain));
@@ -143,9 +143,9 @@ fn a_certificate_that_is_replaced_is_shown_without_a_restart() {
     let replace = |file: &str| std::fs::copy(others.path(file), ours.path(file)).expect("it is written");
     // The key is still that of the old one.
     replace("server.pem");
-    node.until_logged("the node goes on with the certificates it has");
+    node.until_logged("keeping the current certificates");
     assert_eq!([health(&ours), health(&others)], [true, false]);
     replace("server.key");
-    node.until_logged("the certificates were read again");
+    node.until_logged("reloaded the certificates");
     assert_eq!([health(&ours), health(&others)], [false, true]);
 }

@@ -89,7 +89,7 @@ fn a_backup_of_a_running_node_makes_a_new_cluster_the_same() {
     {
         std::fs::write(&file, wrong).unwrap();
         let why = refused(&dotted(&["restore", path, "--node", &empty.address]));
-        assert!(why.contains("is no whole backup"), "{why}");
+        assert!(why.contains("is not a valid backup"), "{why}");
     }
     assert_eq!(empty.client().run("DBSIZE"), "0");
 }
@@ -132,7 +132,7 @@ fn a_running_redis_is_imported_into_a_cluster() {
 
     three[0].client().run("SET number 7");
     let again = said(&dotted(&[&["import", &url, "--matching", "n*"], &to[..]].concat()));
-    assert_eq!(again, "0 keys imported; 1 were there already and were left (--replace)\n");
+    assert_eq!(again, "0 keys imported; 1 already existed and were skipped (--replace overwrites them)\n");
     assert_eq!(three[0].client().run("GET number"), "7");
     said(&dotted(&[&["import", &url, "--matching", "n*", "--replace"], &to[..]].concat()));
     assert_eq!(three[0].client().run("GET number"), "42");
@@ -153,7 +153,7 @@ fn a_running_redis_is_imported_into_a_cluster() {
     (0..50).for_each(|n| drop(from.call(&["SET", &format!("long{n}"), "v"])));
     let partly = refused(&dotted(&[&["import", &url, "--matching", "long*"], &to[..]].concat()));
     assert!(
-        partly.contains("2 keys were refused, or a part of them; all others are there. The first is 'long"),
+        partly.contains("2 keys were rejected, entirely or in part; all others were copied. The first is 'long"),
         "{partly}"
     );
     assert!(partly.contains("is over the limit of "), "{partly}");
@@ -167,9 +167,9 @@ fn a_running_redis_is_imported_into_a_cluster() {
     }
 
     let wrong = refused(&dotted(&[&["import", &format!("redis://:no@{address}")], &to[..]].concat()));
-    assert!(wrong.contains("answers AUTH with: WRONGPASS"), "{wrong}");
+    assert!(wrong.contains("replied to AUTH with: WRONGPASS"), "{wrong}");
     let nobody = refused(&dotted(&["import", "127.0.0.1:1"]));
-    assert!(nobody.contains("no server answers at 127.0.0.1:1"), "{nobody}");
+    assert!(nobody.contains("no server responds at 127.0.0.1:1"), "{nobody}");
 }
 
 #[test]
@@ -201,7 +201,7 @@ fn the_files_of_a_redis_are_imported_and_stay_as_they_are() {
     assert_eq!(std::fs::read(data.path().join("old.aof")).unwrap(), old_log);
     assert!(refused(&import("dump.rdb", &["--database", "3"])).contains("database 0 (use --database 0)"));
     assert_eq!(client.run("KEYS *"), "other");
-    assert!(refused(&import("broken.rdb", &[])).contains("redis-server does not read it"));
+    assert!(refused(&import("broken.rdb", &[])).contains("redis-server cannot load it"));
     assert!(refused(&import("absent.rdb", &[])).contains("cannot be read"));
     assert!(refused(&import(".", &[])).contains("no .manifest"));
 }
@@ -219,5 +219,5 @@ fn status_shows_members_and_fails_when_one_does_not_answer() {
     c.kill();
     a.client().until("DOT.LAYOUT SHOW", |shown| shown.matches("alive\n1").count() == 2);
     let why = refused(&dotted(&["status", "--node", &a.address]));
-    assert!(why.contains("1 of 3 members do not answer: c"), "{why}");
+    assert!(why.contains("1 of 3 members are unreachable: c"), "{why}");
 }

@@ -71,8 +71,8 @@ fn a_key_that_one_replica_has_lost_is_written_anew_and_nobody_else_loses_it() {
             }
             assert_equal(&nodes);
             let alarms = nodes.alarms();
-            assert!(alarms.iter().any(|alarm| alarm.contains("behind the store's back")), "{alarms:?}");
-            assert!(alarms.iter().any(|alarm| alarm.contains("written anew")), "{alarms:?}");
+            assert!(alarms.iter().any(|alarm| alarm.contains("no longer match their checksums")), "{alarms:?}");
+            assert!(alarms.iter().any(|alarm| alarm.contains("were rewritten")), "{alarms:?}");
         }
     }
 }
@@ -122,7 +122,7 @@ fn a_record_that_does_not_decode_is_given_up_and_filled_from_the_others() {
     assert_equal(&nodes);
     assert_eq!(shown(&nodes, 1, "cart").as_deref(), Some("milk"));
     let alarms = nodes.alarms();
-    assert!(alarms.iter().any(|alarm| alarm.contains("the record of key \"cart\" is lost here")), "{alarms:?}");
+    assert!(alarms.iter().any(|alarm| alarm.contains("the record of key \"cart\" is unreadable")), "{alarms:?}");
 }
 
 /// The scrub used to put an empty record in the place of one that did not decode: under a clock that knew the value,
@@ -208,7 +208,7 @@ fn what_cannot_be_read_is_taken_as_it_is_from_a_replica_that_has_more() {
     assert_equal(&nodes);
     assert_eq!(shown(&nodes, 2, "hits").as_deref(), Some("10"));
     let alarms = nodes.alarms();
-    assert!(!alarms.iter().any(|alarm| alarm.contains("written anew")), "{alarms:?}");
+    assert!(!alarms.iter().any(|alarm| alarm.contains("were rewritten")), "{alarms:?}");
 }
 
 /// Replicas that agree say so once, and then nothing any more.

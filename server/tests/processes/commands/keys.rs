@@ -153,7 +153,7 @@ fn what_restore_is_given_is_held_to_the_limits() {
             .collect::<Vec<_>>(),
     );
     let said = client.call(&[&b"SUNIONSTORE"[..], &long, b"s"]);
-    assert!(said.contains("are too much at once"), "{said}");
+    assert!(said.contains("are too many for one command"), "{said}");
     client.run("HSET h f 1");
     let dumped = client.call_frame(&["DUMP", "h"]);
     let OwnedFrame::BulkString(dumped) = dumped else { panic!("{dumped:?}") };

@@ -72,7 +72,7 @@ fn a_node_in_memory_is_told_apart_from_those_with_a_disk() {
     let refused = client.call_frame(&["DOT.WITH", "RECEIPT", "LPUSH", "k", "v"]);
     assert!(matches!(refused, OwnedFrame::Error(_)), "{refused:?}");
     let refused = client.run("DOT.WITH DW 1 SET k w");
-    assert!(refused.starts_with("NOQUORUM 1/1 owners answered: a; not: nobody; too few"), "{refused}");
+    assert!(refused.starts_with("NOQUORUM 1/1 owners answered: a; no answer: none; not enough"), "{refused}");
     assert!(refused.contains("on disk (DW)") && refused.ends_with("nothing was changed"), "{refused}");
     assert_eq!(client.run("GET k"), "v");
     assert_eq!(client.run("CONFIG GET appendonly"), "appendonly\nno");
@@ -165,7 +165,7 @@ fn a_value_written_with_a_context_may_be_given_time() {
         assert_eq!(client.run(&format!("DOT.SET k - v {wrong}")), "ERR syntax error", "{wrong}");
     }
     assert_eq!(client.run("DOT.GET k EX 5"), "ERR syntax error");
-    assert!(client.run("DOT.SET h - v FIELD f EX 5").contains("EXPIRE says how long its hash lives"));
+    assert!(client.run("DOT.SET h - v FIELD f EX 5").contains("use EXPIRE on its hash"));
     assert_eq!(client.run("MULTI"), "OK");
     client.run("DOT.SET {t}k - v PX 20");
     client.run("DOT.SET {t}h - v FIELD f");
@@ -216,7 +216,7 @@ fn dot_status_tells_how_the_node_stands() {
     assert!(after(&status, "syncs").parse::<u64>().unwrap() > 0);
     assert_eq!(status.matches("client-address\n").count(), 3);
     a.run("DOT.FAULT CUT a");
-    let cut = a.until("DOT.STATUS", |status| status.contains("health\nbad: of 1024 partitions too few owners"));
+    let cut = a.until("DOT.STATUS", |status| status.contains("health\nbad: 1024 partitions have too few"));
     assert_eq!(after(&cut, "without-majority"), "1024");
     a.run("DOT.WITH W 1 SET k2 v");
     let behind = a.until("DOT.STATUS", |status| status.matches("missing-there\n0\n").count() < 3);
@@ -313,11 +313,11 @@ fn of_types_that_were_written_at_once_either_can_be_kept() {
         at_b.until(&format!("DOT.EXPLAIN {key}"), has_all);
     }
     assert!(at_b.run("DOT.GET shown FIELD f").ends_with("\ntypes\nset\nhash"));
-    assert!(at_b.run("DOT.GET shown").ends_with("it was written as set and hash at once"));
+    assert!(at_b.run("DOT.GET shown").ends_with("it was written as set and hash concurrently"));
     assert_eq!(at_b.run("DOT.RESOLVE shown TYPE list"), "ERR TYPE takes one of the types that the key has: set, hash");
     assert_eq!(["DOT.TYPES shown", "DOT.TYPES none"].map(|command| at_b.run(command)), ["set\nhash", ""]);
     assert_eq!(at_b.run("DOT.RESOLVE shown TYPE"), "ERR syntax error");
-    assert_eq!(at_b.run("DOT.RESOLVE none TYPE set"), "ERR no such key: there is nothing to decide");
+    assert_eq!(at_b.run("DOT.RESOLVE none TYPE set"), "ERR no such key: there is nothing to resolve");
     let decided = [
         "DOT.RESOLVE shown TYPE set",
         "DOT.RESOLVE hidden TYPE HASH",

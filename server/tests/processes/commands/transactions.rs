@@ -39,7 +39,7 @@ fn a_transaction_takes_commands_that_have_keys_in_one_slot_and_says_what_it_does
     for command in ["CONFIG GET port", "SUBSCRIBE ch", "FLUSHALL", "CLIENT LIST", "DOT.SCRUB"] {
         let said = pipeline(&mut client, &["MULTI", command, "SET k v", "EXEC"]);
         assert!(
-            said[1].contains("has no key, and transactions and scripts are carried out where their keys are"),
+            said[1].contains("has no key, and transactions and scripts run on their keys' coordinator"),
             "{said:?}"
         );
         assert!(said[3].starts_with("EXECABORT"), "{said:?}");
@@ -57,7 +57,7 @@ fn a_transaction_takes_commands_that_have_keys_in_one_slot_and_says_what_it_does
     assert!(said[3].starts_with("CROSSSLOT"), "{said:?}");
     // The story: what was to be held by three nodes was in a transaction held by one, and answered `OK`.
     let said = pipeline(&mut client, &["MULTI", "DOT.WITH PW 3 SET k w", "EXEC", "GET k"]);
-    let refused = "ERR DOT.WITH counts for a whole transaction: DOT.WITH .. EXEC";
+    let refused = "ERR DOT.WITH applies to a whole transaction: use DOT.WITH .. EXEC";
     assert_eq!((said[1].as_str(), said[2].starts_with("EXECABORT"), said[3].as_str()), (refused, true, "(nil)"));
     let said = pipeline(&mut client, &["DOT.WITH PW 2", "MULTI", "SET k w", "EXEC", "DOT.WITH PW 1 GET k"]);
     assert!(said[3].starts_with("ERR") && said[4] == "(nil)", "there is one node: {said:?}");
@@ -99,7 +99,7 @@ fn a_refusal_within_a_transaction_leaves_what_has_ended_as_it_was() {
     set.extend([&big[..], &big, &big]);
     client.call(&set);
     let said = client.run("EXEC");
-    assert!(said.contains("siblings of this cell would be more"), "{said}");
+    assert!(said.contains("siblings of this cell would exceed"), "{said}");
     assert_eq!((client.run("GET k"), client.run("EXISTS k")), ("(nil)".to_owned(), "0".to_owned()));
 }
 
@@ -183,7 +183,7 @@ fn a_script_takes_no_more_time_memory_or_liberty_than_it_is_given() {
     client.call(&command(&["RPUSH", "{a}long"]));
     assert_eq!(client.call(&["EVAL", "return #redis.call('LRANGE', KEYS[1], 0, -1)", "1", "{a}long"]), "9000");
     let deep = "local t = {} for i = 1, 1000 do t = {t} end return t";
-    assert!(eval(&mut client, deep).contains("nests more than"));
+    assert!(eval(&mut client, deep).contains("is nested more than"));
     assert_eq!(eval(&mut client, "error({err = 'MYERR hello'})").split(" script:").next(), Some("MYERR hello"));
     assert_eq!(client.run("PING"), "PONG");
 }
@@ -257,7 +257,7 @@ fn scripts_that_hand_the_server_thousands_of_things_are_refused() {
     );
     assert!(client.call(&["EVAL", &beyond, "0"]).contains("Unknown Redis command"), "more than there are slots");
     let long = "local s,t=('x'):rep(2^24),{} for i=1,7000 do t[i]=s end return redis.call('SADD',KEYS[1],unpack(t))";
-    assert!(client.call(&["EVAL", long, "1", "k"]).contains("a script may take 67108864 bytes"));
+    assert!(client.call(&["EVAL", long, "1", "k"]).contains("a script may use 67108864 bytes"));
     let library = "#!lua name=many\nfor i=1,9000 do redis.register_function('f'..i,function() end) end";
     assert!(client.call(&["FUNCTION", "LOAD", library]).contains("up to 1000 functions"));
     assert_eq!(client.run("PING"), "PONG");
