@@ -13,7 +13,7 @@ use crate::{Actor, Causality};
 /// The number of actors stored inline.
 const INLINE: usize = 4;
 /// Up to this many new actors are inserted one by one; with more, the map is rebuilt in one pass.
-const FEW: usize = 4;
+const MAX_SINGLE_INSERTS: usize = 4;
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct ActorMap<A, T> {
@@ -109,7 +109,7 @@ impl<A: Actor, T> ActorMap<A, T> {
         }
         match missing {
             0 => {}
-            1..=FEW => {
+            1..=MAX_SINGLE_INSERTS => {
                 for (actor, theirs) in &other.entries {
                     if let Err(at) = self.position(actor) {
                         self.entries.insert(at, (actor.clone(), fresh(theirs)));

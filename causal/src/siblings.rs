@@ -176,8 +176,8 @@ impl<A: Actor, V> Siblings<A, V> {
     {
         let news = self.live.iter().filter(|(dot, _)| !known.contains(dot));
         let live = news.map(|(dot, value)| (dot.clone(), value.clone())).collect();
-        let untold: CausalContext<A> = self.live.dots().filter(|dot| known.contains(dot)).cloned().collect();
-        Self { live, context: self.context.minus(&untold) }
+        let already_known: CausalContext<A> = self.live.dots().filter(|dot| known.contains(dot)).cloned().collect();
+        Self { live, context: self.context.minus(&already_known) }
     }
 
     /// Returns whether this place has seen every dot of `context`.

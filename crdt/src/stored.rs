@@ -131,11 +131,11 @@ impl<S: StoreBytes<Actor: Send + 'static>, R: Records> Stored<S, R> {
     }
 }
 
-const NOT_THERE: &str = "a tree node's record is missing";
+const MISSING_NODE: &str = "a tree node's record is missing";
 
 /// Fails if any tree node is missing.
 fn found<A>(missing: &Places) -> Result<(), Error<A>> {
-    if missing.is_empty() { Ok(()) } else { Err(failed(NOT_THERE)) }
+    if missing.is_empty() { Ok(()) } else { Err(failed(MISSING_NODE)) }
 }
 
 fn failed<A>(why: impl fmt::Display) -> Error<A> {
@@ -262,7 +262,7 @@ impl<S: StoreBytes, R: Records> Stored<S, R> {
             outcome = Some(read(edit)?);
             Ok(())
         });
-        self.replica.give_up();
+        self.replica.discard_draft();
         self.forget();
         drafted?;
         outcome.ok_or(failed("the read gave no result"))
@@ -296,8 +296,8 @@ impl<S: StoreBytes, R: Records> Stored<S, R> {
         let at = self.replica.tick(wall_ms);
         let before = self.context().clone();
         let outcome = self.draft(at, &mut change).and_then(|touched| {
-            self.try_out(|trial, replica| drop(trial.apply(&replica.drafted(touched.clone()))))
-                .inspect_err(|_| self.replica.give_up())?;
+            self.dry_run(|trial, replica| drop(trial.apply(&replica.drafted(touched.clone()))))
+                .inspect_err(|_| self.replica.discard_draft())?;
             let delta = self.replica.commit(touched);
             self.persist(&delta, before).map(|()| delta)
         });
@@ -322,7 +322,7 @@ impl<S: StoreBytes, R: Records> Stored<S, R> {
                 return done.map(|()| touched);
             }
             if let Err(why) = self.load(&news) {
-                self.replica.give_up();
+                self.replica.discard_draft();
                 return Err(why);
             }
             loaded.append(&mut news);
@@ -330,7 +330,7 @@ impl<S: StoreBytes, R: Records> Stored<S, R> {
     }
 
     /// Loads the tree nodes that a change needs, by applying it to a copy of the loaded state until no node is missing.
-    fn try_out(&mut self, change: impl Fn(&mut State<S>, &Replica<S>)) -> Result<(), Error<S::Actor>> {
+    fn dry_run(&mut self, change: impl Fn(&mut State<S>, &Replica<S>)) -> Result<(), Error<S::Actor>> {
         if !S::HAS_TREES {
             return Ok(());
         }
@@ -375,7 +375,7 @@ impl<S: StoreBytes, R: Records> Stored<S, R> {
         let before = self.context().clone();
         let loaded = if delta.is_named() {
             let loaded = self.load(&places(delta.touched()));
-            loaded.and_then(|()| self.try_out(|trial, _| drop(trial.apply(delta))))
+            loaded.and_then(|()| self.dry_run(|trial, _| drop(trial.apply(delta))))
         } else {
             self.load_records(&[]).map(|store| *self.replica.state_mut().store_mut() = store)
         };
@@ -431,7 +431,7 @@ impl<S: StoreBytes, R: Records> Stored<S, R> {
             } else if let Some(record) = self.records.get(&key).map_err(failed)? {
                 store.load(&mut Reader::new(path), &record).map_err(failed)?;
             } else if *place == Place::Missing {
-                return Err(failed(NOT_THERE));
+                return Err(failed(MISSING_NODE));
             } else if matches!(place, Place::Head(_)) {
                 let mut is_headless = false;
                 let scanned = self.records.scan(&key, &mut |_, _| {
@@ -440,7 +440,7 @@ impl<S: StoreBytes, R: Records> Stored<S, R> {
                 });
                 scanned.map_err(failed)?;
                 if is_headless {
-                    return Err(failed(NOT_THERE));
+                    return Err(failed(MISSING_NODE));
                 }
             }
         }

@@ -7,8 +7,8 @@
 
 use std::collections::BTreeMap;
 
-use crate::core::RequestId;
 use crate::id::PartitionId;
+use crate::operation::RequestId;
 use crate::operation::{Answer, Operation, Request};
 use crate::quorum::Quorum;
 

@@ -178,7 +178,7 @@ impl Cluster {
     /// writes meanwhile. This must be stored together with the new layouts, or the node would serve stale data after a
     /// crash. A node that never saw the layout that took the partition away keeps serving: every strict write counted
     /// it all along.
-    fn let_go_of_what_was_lost(&mut self, before: &View) {
+    fn unfill_regained(&mut self, before: &View) {
         let Some(own) = self.members.nodes.get_mut(&self.me) else { return };
         let mut has_lost = false;
         for partition in PartitionId::all() {
@@ -207,7 +207,7 @@ impl Cluster {
             self.detect(out, |detector, out| detector.watch(&mut watched.into_iter(), now_ms, out));
             let before = Arc::clone(&self.view);
             self.view = Arc::new(before.followed_by(self.members.clone(), alive));
-            self.let_go_of_what_was_lost(&before);
+            self.unfill_regained(&before);
         } else if alive != self.view.alive {
             self.view = Arc::new(self.view.with_alive(alive));
         } else {

@@ -24,7 +24,7 @@ use causal::HybridClock;
 use crate::context::Context;
 use crate::core::active_expiry::ActiveExpiry;
 use crate::core::clock::MAX_DRIFT_MS;
-use crate::core::coordinate::{Bringing, Hedges, InPlace, Parked, Pending};
+use crate::core::coordinate::{Hedges, InPlace, Parked, Pending, WriteBack};
 use crate::core::durability::Held;
 use crate::core::in_flight::InFlight;
 use crate::core::previous_owners::PreviousOwners;
@@ -73,12 +73,12 @@ pub struct Core {
     too_full_for: BTreeSet<PartitionId>,
     in_place: BTreeMap<PartitionId, InPlace>,
     parked: BTreeMap<PartitionId, Vec<Parked>>,
-    bringing: BTreeMap<PartitionId, Vec<Bringing>>,
+    bringing: BTreeMap<PartitionId, Vec<WriteBack>>,
     next_ticket: u64,
     /// The ticket of the last forwarded write, by partition.
-    last_write_passed_on: Box<[Ticket]>,
+    last_write_forwarded: Box<[Ticket]>,
     /// The ticket of the last forwarded write that is known to have been executed, by partition.
-    last_write_carried_out: Box<[Ticket]>,
+    last_write_executed: Box<[Ticket]>,
     held: BTreeMap<BatchSeq, Vec<Held>>,
     last_batch: BatchSeq,
     flushed: BatchSeq,
@@ -144,8 +144,8 @@ impl Core {
             bringing: BTreeMap::new(),
             // Answers to an earlier incarnation's messages must not match this one's tickets.
             next_ticket: u64::from(me.incarnation.0) << 32,
-            last_write_passed_on: vec![Ticket(0); usize::from(PARTITIONS)].into(),
-            last_write_carried_out: vec![Ticket(0); usize::from(PARTITIONS)].into(),
+            last_write_forwarded: vec![Ticket(0); usize::from(PARTITIONS)].into(),
+            last_write_executed: vec![Ticket(0); usize::from(PARTITIONS)].into(),
             held: BTreeMap::new(),
             last_batch: BatchSeq::default(),
             flushed: BatchSeq::default(),
@@ -223,7 +223,7 @@ impl Core {
         if self.due_ms().is_some_and(|due_ms| due_ms <= now.mono_ms) {
             self.hedge(&mut step);
             self.send_streams(&mut step);
-            self.end_some(&mut step);
+            self.sweep_next(&mut step);
         }
         if !self.in_place.is_empty() {
             self.go_on_behind_reads(&mut step);

@@ -6,14 +6,14 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use crate::core::RequestId;
 use crate::id::PartitionId;
+use crate::operation::RequestId;
 use crate::operation::{Answer, ByteString, Failure, Operation, Request};
 use crate::partition::procedure::Procedures;
 use crate::quorum::Receipt;
 use crate::record::KeyHash;
 
-pub(crate) use crate::partition::reduced::Reduced;
+use crate::partition::reduced::Reduced;
 
 /// The maximum number of pages in flight, which limits the delay for other requests at one node.
 const PAGES_AT_ONCE: usize = 8;

@@ -166,8 +166,8 @@ impl Replicas {
     ) -> Verdict {
         let holds = |node: &NodeId| also.contains(node) || receipt.contains(*node);
         let by_then = |could: &dyn Fn(&NodeId) -> bool| match need.strict {
-            true => self.is_missing_at_few(need, before, could),
-            false => self.is_with_those_to_come(need, alive, could),
+            true => self.meets_every_read_quorum(need, before, could),
+            false => self.has_target_quorum(need, alive, could),
         };
         let is_told = |node: &NodeId| holds(node) || (alive.contains(node) && !before.contains(node));
         match self.verdict(need, receipt, possible) {
@@ -182,13 +182,13 @@ impl Replicas {
     /// Returns whether no read quorum can miss the write during a move, in any node's view. Of the serving,
     /// bootstrapping and previous owners, no more may lack it than a read leaves out. (Model:
     /// `tests/tests/all/models/moves.rs`.)
-    fn is_missing_at_few(&self, need: Need, before: &BTreeSet<NodeId>, holds: &dyn Fn(&NodeId) -> bool) -> bool {
+    fn meets_every_read_quorum(&self, need: Need, before: &BTreeSet<NodeId>, holds: &dyn Fn(&NodeId) -> bool) -> bool {
         let few = |layout: &ByLayout| self.lacking(layout, before, holds) <= self.left_out(layout, need);
         (self.filling.is_empty() && before.is_empty()) || self.by_layout.iter().all(few)
     }
 
     /// Returns whether enough target owners hold the write, and no more live replicas lack it than a read leaves out.
-    fn is_with_those_to_come(&self, need: Need, alive: &BTreeSet<NodeId>, holds: &dyn Fn(&NodeId) -> bool) -> bool {
+    fn has_target_quorum(&self, need: Need, alive: &BTreeSet<NodeId>, holds: &dyn Fn(&NodeId) -> bool) -> bool {
         let is_under_way = |layout: &&ByLayout| layout.targets.iter().any(|node| self.filling.contains(node));
         let holds_or_is_away = |node: &NodeId| holds(node) || !alive.contains(node);
         self.by_layout.iter().filter(is_under_way).all(|layout| {

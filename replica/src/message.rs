@@ -43,7 +43,7 @@ impl Change {
     pub(crate) fn is_sound(&self) -> bool {
         let names_value = matches!(&self.place, Place::Cell(_, id) if id.kind.is_single() && !id.name.is_empty());
         let is_minted = match &self.entry {
-            Some(entry) => says_what_can_be(&self.dot, entry),
+            Some(entry) => is_valid_entry(&self.dot, entry),
             None => is_event(&self.dot),
         };
         is_minted && !names_value
@@ -56,7 +56,7 @@ fn is_event(dot: &Dot) -> bool {
 }
 
 /// Returns whether the entry is valid for this dot. A counter run begins at a dot of its author.
-fn says_what_can_be(dot: &Dot, entry: &Entry) -> bool {
+fn is_valid_entry(dot: &Dot, entry: &Entry) -> bool {
     let is_own_run = match &entry.content {
         Content::Tally(tally) => (1..=dot.counter).contains(&tally.run),
         _ => true,
@@ -148,7 +148,7 @@ pub struct KeyState {
 impl KeyState {
     fn is_sound(&self) -> bool {
         let mut live = self.cells.iter().flat_map(|(_, cell)| cell.live.iter());
-        live.all(|(dot, entry)| says_what_can_be(dot, entry)) && self.events.iter().all(|(dot, _)| is_event(dot))
+        live.all(|(dot, entry)| is_valid_entry(dot, entry)) && self.events.iter().all(|(dot, _)| is_event(dot))
     }
 }
 

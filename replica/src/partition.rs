@@ -65,7 +65,7 @@ use crate::pack::{Names, key};
 use crate::partition::bounds_cache::Ends;
 use crate::partition::expiry::Verdicts;
 use crate::partition::expiry_index::Census;
-use crate::partition::lag::Lately;
+use crate::partition::lag::LagSamples;
 use crate::partition::log::Log;
 use crate::partition::lost::Lost;
 use crate::partition::rank_index::Orders;
@@ -106,7 +106,7 @@ impl Peer {
 }
 
 /// The part of the cluster view that concerns one partition.
-pub(crate) struct Picture {
+pub(crate) struct PartitionView {
     /// The other replicas.
     pub(crate) others: Vec<NodeId>,
     /// Previous owners, excluding this node.
@@ -138,7 +138,7 @@ pub(crate) struct Partition {
     pub(crate) roster: Arc<Roster>,
     pub(crate) peers: BTreeMap<NodeId, Peer>,
     stability: Stability,
-    lately: Lately,
+    lately: LagSamples,
     log: Log,
     lost: Lost,
     shown: Shown,
@@ -169,7 +169,7 @@ pub(crate) struct Partition {
     /// Whether the clock may have caught up with some residuals.
     strip_due: bool,
     /// No key expires before this time.
-    next_ending_ms: Option<u64>,
+    next_expiry_ms: Option<u64>,
     /// The keys that have expired and are still stored.
     census: RefCell<Census>,
     /// Cached expiry states of large keys.
@@ -201,7 +201,7 @@ impl Partition {
             others: Vec::new(),
             peers: BTreeMap::new(),
             stability: Stability::default(),
-            lately: Lately::default(),
+            lately: LagSamples::default(),
             log: Log::default(),
             lost: Lost::default(),
             shown: Shown::default(),
@@ -219,7 +219,7 @@ impl Partition {
             is_replica: true,
             roster: Arc::default(),
             strip_due: true,
-            next_ending_ms: Some(0),
+            next_expiry_ms: Some(0),
             census: RefCell::default(),
             verdicts: RefCell::default(),
             ends: RefCell::default(),
@@ -276,8 +276,8 @@ impl Partition {
         self.meta.minted = 0;
     }
 
-    pub(crate) fn set_picture(&mut self, picture: Picture) {
-        let Picture { others, former, is_replica, roster } = picture;
+    pub(crate) fn set_view(&mut self, picture: PartitionView) {
+        let PartitionView { others, former, is_replica, roster } = picture;
         self.peers.retain(|node, _| roster.runs.contains_key(node));
         for (node, peer) in &mut self.peers {
             peer.is_fresh = false;
@@ -287,9 +287,9 @@ impl Partition {
         (self.others, self.former, self.is_replica, self.roster) = (others, former, is_replica, roster);
         // Earlier members may have seen any event, and current ones have yet to report on retired incarnations.
         self.show();
-        self.forget_words();
+        self.forget_reports();
         // A returning node has missed the writes made in its absence.
-        self.lately = Lately::all_of(&self.meta.clock);
+        self.lately = LagSamples::all_of(&self.meta.clock);
     }
 
     /// Adds to the bytes held for unreachable owners.
@@ -304,7 +304,7 @@ impl Partition {
     }
 
     /// Returns the non-replicas whose last report says that they hold data of this partition.
-    pub(crate) fn visitors(&self) -> impl Iterator<Item = NodeId> + '_ {
+    pub(crate) fn stand_ins_with_data(&self) -> impl Iterator<Item = NodeId> + '_ {
         let holds = |(node, peer): &(&NodeId, &Peer)| !self.others.contains(node) && !peer.clock.is_empty();
         self.peers.iter().filter(holds).map(|(node, _)| *node)
     }
@@ -418,7 +418,7 @@ impl Partition {
         self.sums.forget();
         self.ends.get_mut().clear();
         self.orders.get_mut().forget_touched();
-        self.next_ending_ms = Some(0);
+        self.next_expiry_ms = Some(0);
         self.census.take();
         Ok(())
     }
@@ -429,7 +429,7 @@ impl Partition {
     }
 
     /// Adds an event to the clock, and logs its place until every replica has it.
-    fn count_in(&mut self, txn: &mut Txn<'_>, dot: Dot, place: &Place) {
+    fn add_to_clock(&mut self, txn: &mut Txn<'_>, dot: Dot, place: &Place) {
         self.meta.clock.insert(dot);
         self.dirty = true;
         if !self.is_alone() {
@@ -438,7 +438,7 @@ impl Partition {
     }
 
     /// Adds the partition's metadata record to the event's edits, so that clock and cells share one batch.
-    pub(crate) fn seal(&mut self, txn: &mut Txn<'_>) {
+    pub(crate) fn save_meta(&mut self, txn: &mut Txn<'_>) {
         self.orders.get_mut().settle();
         if std::mem::take(&mut self.dirty) {
             self.meta.residual = self.meta.residual.minus(&self.meta.clock);

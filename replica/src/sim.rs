@@ -64,7 +64,7 @@ use uuid::Uuid;
 use crate::sim::checks::Majorities;
 use crate::sim::copies::{Lines, Twins};
 use crate::sim::disk::Disk;
-use crate::sim::faults::Troubles;
+use crate::sim::faults::ActiveFaults;
 use crate::sim::network::{Network, Packet};
 use crate::sim::scene::Stage;
 use crate::{
@@ -168,7 +168,7 @@ const PARTITION: u16 = 3;
 /// More events than any run writes. A clock grows by this much at once only when gaps are filled.
 const MANY_EVENTS: u64 = 1 << 20;
 /// The time for an event to become stable, including two rounds of comparison.
-const COMES_TO_REST_MS: u64 = 5_000;
+const CONVERGENCE_MS: u64 = 5_000;
 /// The wall clock time at the start of a run, on a machine without clock skew.
 pub const START_WALL_MS: u64 = 1_700_000_000_000;
 
@@ -259,7 +259,7 @@ struct Node {
     can: Capabilities,
     decisions: Decisions,
     wall_offset_ms: i64,
-    troubles: Troubles,
+    troubles: ActiveFaults,
     /// Events that arrived while it was busy.
     waiting: VecDeque<What>,
     /// Its clients' removals of everything that are not answered yet.
@@ -415,7 +415,7 @@ impl<'c> World<'c> {
             can: if self.plan.upgrades { Capabilities::default() } else { Capabilities::OURS },
             decisions: Decisions::default(),
             wall_offset_ms: self.dice.between(0, 2_000) as i64 - 1_000,
-            troubles: Troubles::default(),
+            troubles: ActiveFaults::default(),
             waiting: VecDeque::new(),
             clears: BTreeSet::new(),
             passed_clear_until_ms: 0,
@@ -433,7 +433,7 @@ impl<'c> World<'c> {
         let end = self.plan.troubled_ms + self.plan.calm_ms;
         while let Some(((time, _), what)) = self.queue.pop_first() {
             // A key that expires near the end causes an event, which also needs time to become stable.
-            let rests = (self.minted_ms + COMES_TO_REST_MS).min(end + self.plan.calm_ms);
+            let rests = (self.minted_ms + CONVERGENCE_MS).min(end + self.plan.calm_ms);
             if time > end.max(rests) || self.alarm.is_some() {
                 break;
             }
@@ -514,7 +514,7 @@ impl<'c> World<'c> {
             What::Decide => self.decide(),
             What::TurnOff => self.turn_off(),
             What::Join => {
-                self.add(self.nodes.len(), knows_nobody());
+                self.add(self.nodes.len(), unjoined_members());
             }
         }
     }
@@ -566,7 +566,7 @@ fn id(n: usize) -> NodeId {
 }
 
 /// The member list of a node that has not joined yet.
-fn knows_nobody() -> Members {
+fn unjoined_members() -> Members {
     Members::new(DEFAULT_REPLICAS, BTreeMap::new())
 }
 

@@ -87,8 +87,8 @@ fn router(app: App) -> Router {
     let router = routes().into_iter().fold(page::router(), |router, (path, served)| router.route(path, served));
     let guard = axum::middleware::from_fn_with_state(app.clone(), guard::check);
     router
-        .fallback(problem::nothing_here)
-        .method_not_allowed_fallback(problem::other_method)
+        .fallback(problem::route_not_found)
+        .method_not_allowed_fallback(problem::method_not_supported)
         .layer(DefaultBodyLimit::max(MAX_VALUE_BYTES as usize))
         .layer(axum::middleware::from_fn_with_state(app.clone(), concurrency_limit::wait))
         .layer(guard)

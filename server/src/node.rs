@@ -322,12 +322,12 @@ impl Node {
             }
             self.disk.put(MEMBERS, identity::encode(&view.members));
         }
-        self.tell_who_answers(&before, &view);
+        self.log_reachability(&before, &view);
         self.tracking.own_others(self.id, &before, &view);
         self.tell_all(&Event::View(view));
     }
 
-    fn tell_who_answers(&self, before: &View, now: &View) {
+    fn log_reachability(&self, before: &View, now: &View) {
         for (other, _) in now.members.current().filter(|(other, _)| **other != self.id) {
             match (before.alive.contains(other), now.alive.contains(other)) {
                 (true, false) => tracing::warn!("{} is unreachable", now.name(*other)),

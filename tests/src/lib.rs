@@ -16,22 +16,26 @@ mod procedures;
 mod workload;
 
 pub use control::run_last_writer_wins;
-pub use replica::world::{Fault, Oracle, Outcome, Plan, Sabotage, Scene};
+pub use replica::sim::{Fault, Oracle, Outcome, Plan, Sabotage, Scene};
 use workload::{Taste, Workload};
 
 /// Runs one seed with clients that do a bit of everything.
 #[must_use]
 pub fn run(seed: u64, plan: &Plan) -> Outcome {
     let taste = if plan.limits { Taste::Large } else { Taste::Everything };
-    replica::world::run(seed, plan, &mut Workload::new(taste))
+    replica::sim::run(seed, plan, &mut Workload::new(taste))
 }
 
 /// Runs one seed with clients that do little else than count, and set counters back.
 #[must_use]
 pub fn run_counting(seed: u64, plan: &Plan) -> Outcome {
-    replica::world::run(seed, plan, &mut Workload::new(Taste::Counters))
+    replica::sim::run(seed, plan, &mut Workload::new(Taste::Counters))
 }
 
 #[doc = include_str!("released_members.md")]
 #[cfg(all(doc, feature = "released"))]
 pub mod released_members {}
+
+#[cfg(doctest)]
+#[doc = include_str!("../../README.md")]
+struct Readme;

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use crdt::reading;
-use replica::world::{Clients, Dice, START_WALL_MS, Session};
+use replica::sim::{Clients, Dice, START_WALL_MS, Session};
 use replica::{
     Answer, ByteString, CellId, CellKind, Contents, Context, Found, NEVER, Observed, Operation, PartitionId,
     Procedures, Quorum, QuorumKind, Read, Request, RequestId, Write,

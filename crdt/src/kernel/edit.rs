@@ -72,7 +72,7 @@ impl<'e, S: DotStore> Edit<'e, S> {
     pub fn clear(&mut self) -> Result<(), Error<S::Actor>> {
         let cleared = S::clear(self);
         if let Err(why) = &cleared {
-            self.session.half_done = Some(why.clone());
+            self.session.partial_error = Some(why.clone());
         }
         cleared
     }

@@ -102,7 +102,7 @@ impl<S: DotStore> Replica<S> {
     }
 
     /// Discards the draft.
-    pub(crate) fn give_up(&mut self) {
+    pub(crate) fn discard_draft(&mut self) {
         self.session.fail();
     }
 }
@@ -203,8 +203,8 @@ impl<S: DotStore> Replica<S> {
     ) -> (S, Result<(), Error<S::Actor>>) {
         let (mut touched, base) = (S::default(), Some(&*self.state));
         let done = change(&mut Edit { base, delta: &mut touched, session: &mut self.session, depth: 0 });
-        let half_done = self.session.half_done.take().map_or(Ok(()), Err);
-        let done = if self.session.too_deep { Err(Error::TooDeep) } else { half_done.and(done.map(drop)) };
+        let partial_error = self.session.partial_error.take().map_or(Ok(()), Err);
+        let done = if self.session.too_deep { Err(Error::TooDeep) } else { partial_error.and(done.map(drop)) };
         if done.is_err() {
             self.session.fail();
         }

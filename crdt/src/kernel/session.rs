@@ -43,7 +43,7 @@ pub(crate) struct Session<A> {
     /// Whether the object is unchanged since the client read it.
     pub(crate) is_unchanged: bool,
     /// The error of a step that may have been partly applied. It fails the whole edit.
-    pub(crate) half_done: Option<Error<A>>,
+    pub(crate) partial_error: Option<Error<A>>,
     /// Whether a step has exceeded the maximum depth.
     pub(crate) too_deep: bool,
     /// Dots of this edit, in the order they were minted.
@@ -60,7 +60,7 @@ impl<A: Actor> Session<A> {
             at: Hlc(0),
             seen: None,
             is_unchanged: true,
-            half_done: None,
+            partial_error: None,
             too_deep: false,
             minted: Vec::new(),
             unspent: Vec::new(),
@@ -69,7 +69,7 @@ impl<A: Actor> Session<A> {
 
     pub(crate) fn begin(&mut self, at: Hlc) {
         self.context = CausalContext::new();
-        (self.seen, self.half_done, self.too_deep) = (None, None, false);
+        (self.seen, self.partial_error, self.too_deep) = (None, None, false);
         self.is_unchanged = true;
         self.minted.clear();
         self.at = at;

@@ -192,7 +192,7 @@ impl SpecifiedLattice for BoundedCounter<Site> {
 }
 
 /// Specifies lattices that have no per-actor state, so that any replica can add to them.
-macro_rules! grown_by_anybody {
+macro_rules! grow_only_lattices {
     ($($type:ty: $value:ty, $add:expr, $read:expr, $spec:expr;)*) => {$(
         impl SpecifiedLattice for $type {
             type Command = Keeping;
@@ -218,7 +218,7 @@ macro_rules! grown_by_anybody {
     )*};
 }
 
-grown_by_anybody! {
+grow_only_lattices! {
     GSet<u8>: Vec<u8>, |set: &mut Self, element| Some(set.add(element)), |set: &Self| set.iter().copied().collect(),
         |added| added;
     Hll: u64, |hll: &mut Self, thing: u8| Some(hll.add(&[thing]).unwrap_or_default()), Hll::estimate,

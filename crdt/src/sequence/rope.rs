@@ -10,7 +10,7 @@
 //! ```
 //!
 //! A stored rope has only the requested nodes in memory. Once an operation needs a node that is not loaded
-//! ([`Rope::is_short`]), its result is invalid and the rope accepts no more changes. The caller loads the node and
+//! ([`Rope::has_missing_nodes`]), its result is invalid and the rope accepts no more changes. The caller loads the node and
 //! retries.
 
 mod pages;
@@ -132,8 +132,8 @@ impl<T: Item> Rope<T> {
     }
 
     /// Returns whether an operation has needed a node that is not loaded.
-    pub(crate) fn is_short(&self) -> bool {
-        self.leaves.is_short() || self.branches.is_short()
+    pub(crate) fn has_missing_nodes(&self) -> bool {
+        self.leaves.has_missing_nodes() || self.branches.has_missing_nodes()
     }
 
     pub(crate) fn first(&self) -> Option<Place> {
@@ -219,7 +219,7 @@ impl<T: Item> Rope<T> {
     }
 
     /// Requests all nodes between two weights, so that the missing ones are loaded in one pass.
-    pub(crate) fn foresee(&self, range: std::ops::Range<usize>) {
+    pub(crate) fn request_nodes(&self, range: std::ops::Range<usize>) {
         if !self.is_in_records() || self.root == NONE || range.is_empty() {
             return;
         }
@@ -236,22 +236,22 @@ impl<T: Item> Rope<T> {
             }
             level = below;
         }
-        self.leaves.foresee(level.into_iter().map(|(leaf, _)| leaf));
+        self.leaves.request_nodes(level.into_iter().map(|(leaf, _)| leaf));
     }
 
     /// Requests the nodes that a change to a leaf may need: its neighbours and ancestors. Returns the next leaf.
-    pub(crate) fn foresee_change(&self, leaf: u32) -> Option<u32> {
+    pub(crate) fn request_for_change(&self, leaf: u32) -> Option<u32> {
         let Leaf { parent, before, after, .. } = self.leaves.get(leaf)?;
-        self.leaves.foresee([*before, *after].into_iter());
+        self.leaves.request_nodes([*before, *after].into_iter());
         let (mut parent, mut is_above_leaves) = (*parent, true);
         while let Some(branch) = self.branches.get(parent) {
             // A branch that may split moves children, whose parent links then change.
             let moved = branch.children.iter().filter(|_| branch.children.len() > MAX_FANOUT * 3 / 4);
             let moved = moved.map(|child| child.node);
             if is_above_leaves {
-                self.leaves.foresee(moved)
+                self.leaves.request_nodes(moved)
             } else {
-                self.branches.foresee(moved)
+                self.branches.request_nodes(moved)
             }
             (parent, is_above_leaves) = (branch.parent, false);
         }
@@ -302,7 +302,7 @@ impl<T: Item> Rope<T> {
 
 impl<T: Item<Key = T>> Rope<T> {
     /// Requests all leaves that may hold items within a range.
-    pub(crate) fn foresee_between(&self, is_before: impl Fn(&T) -> bool, is_behind: impl Fn(&T) -> bool) {
+    pub(crate) fn request_between(&self, is_before: impl Fn(&T) -> bool, is_behind: impl Fn(&T) -> bool) {
         if !self.is_in_records() || self.root == NONE {
             return;
         }
@@ -319,7 +319,7 @@ impl<T: Item<Key = T>> Rope<T> {
             }
             level = below;
         }
-        self.leaves.foresee(level.into_iter());
+        self.leaves.request_nodes(level.into_iter());
     }
 
     /// Finds the first item for which `before` is false. `before` must be true for exactly a prefix of the items. O(log
@@ -341,10 +341,10 @@ impl<T: Item<Key = T>> Rope<T> {
 impl<T: Item> Rope<T> {
     /// Inserts an item before the one at `place`, or at the end, and returns its position. Calls `moved` for each item
     /// that moves to another leaf. O(log n) amortised. Like all changes, returns `None` if the rope [is
-    /// short](Self::is_short).
+    /// short](Self::has_missing_nodes).
     pub(crate) fn insert(&mut self, place: Option<Place>, item: T, moved: impl FnMut(&T, u32)) -> Option<Place> {
         if self.root == NONE {
-            let leaf = self.leaves.allot(Leaf::default());
+            let leaf = self.leaves.allocate_node(Leaf::default());
             (self.root, self.first, self.height) = (leaf, leaf, 0);
         }
         let place = place.unwrap_or_else(|| self.end());
@@ -353,7 +353,7 @@ impl<T: Item> Rope<T> {
         let place = self.make_room(place, &key, moved);
         self.leaves.at_mut(place.leaf).items.insert(place.at as usize, item);
         if place.at == 0 && size_of::<T::Key>() > 0 {
-            self.begin_with(place.leaf, &key);
+            self.set_first_key(place.leaf, &key);
         }
         self.reweigh(place.leaf, weight, 0);
         Some(place)
@@ -388,7 +388,7 @@ impl<T: Item> Rope<T> {
     /// Returns `Some` if this leaf and all other requested nodes are loaded.
     fn holds(&self, leaf: u32) -> Option<()> {
         self.leaves.get(leaf)?;
-        (!self.is_short()).then_some(())
+        (!self.has_missing_nodes()).then_some(())
     }
 
     /// Returns the position after the last item.
@@ -416,7 +416,7 @@ impl<T: Item> Rope<T> {
     }
 
     /// Records the new first key of a leaf in its ancestors.
-    fn begin_with(&mut self, leaf: u32, key: &T::Key) {
+    fn set_first_key(&mut self, leaf: u32, key: &T::Key) {
         let (mut node, mut parent) = (leaf, self.leaves.at(leaf).parent);
         while parent != NONE {
             let branch = self.branches.at_mut(parent);
@@ -444,7 +444,7 @@ impl<T: Item> Rope<T> {
         let upper = leaf.items.split_off(keep);
         let first = upper.first().map_or_else(|| key.clone(), Item::key);
         let (weight, parent, after) = (upper.iter().map(Item::weight).sum(), leaf.parent, leaf.after);
-        let new = self.leaves.allot(Leaf { items: upper, parent, before: place.leaf, after });
+        let new = self.leaves.allocate_node(Leaf { items: upper, parent, before: place.leaf, after });
         self.leaves.at(new).items.iter().for_each(|item| moved(item, new));
         self.leaves.at_mut(place.leaf).after = new;
         if let Some(next) = self.leaves.get_mut(after) {
@@ -459,7 +459,7 @@ impl<T: Item> Rope<T> {
         if parent == NONE {
             let older = Child { node: sibling, weight: self.weight - child.weight, first: child.first.clone() };
             let new = child.node;
-            let root = self.branches.allot(Branch { children: vec![older, child], parent: NONE });
+            let root = self.branches.allocate_node(Branch { children: vec![older, child], parent: NONE });
             self.set_parent(sibling, root, below);
             self.set_parent(new, root, below);
             (self.root, self.height) = (root, below + 1);
@@ -477,7 +477,7 @@ impl<T: Item> Rope<T> {
         let upper = children.split_off(keep);
         let (weight, first) = (upper.iter().map(|child| child.weight).sum(), upper[0].first.clone());
         let (above, moved): (_, Vec<u32>) = (branch.parent, upper.iter().map(|child| child.node).collect());
-        let new = self.branches.allot(Branch { children: upper, parent: above });
+        let new = self.branches.allocate_node(Branch { children: upper, parent: above });
         moved.into_iter().for_each(|node| self.set_parent(node, new, below));
         self.adopt(above, parent, Child { node: new, weight, first }, below + 1);
     }

@@ -109,7 +109,7 @@ impl<A: Actor, T: Clone + PartialEq> Seq<A, T> {
     }
 
     /// Removes the elements that `other` has seen and removed.
-    fn kill_gone(&mut self, other: &Self, theirs: &CausalContext<A>) {
+    fn apply_removals(&mut self, other: &Self, theirs: &CausalContext<A>) {
         let gone = self.live().intersection(theirs).minus(&other.live());
         for (actor, run) in gone.runs() {
             if let Some(actor) = self.order.names.number(actor) {
@@ -199,7 +199,7 @@ impl<A: Actor, T: Clone + PartialEq> DotStore for Seq<A, T> {
             for theirs in other.order.spans() {
                 let Some(id) = here(theirs.id) else { continue };
                 let (left, right) = (theirs.left.and_then(here), theirs.right.and_then(here));
-                self.order.foresee(&Span { id, left, right, ..theirs.clone_names() });
+                self.order.request_nodes(&Span { id, left, right, ..theirs.clone_names() });
             }
         }
         for theirs in other.order.spans() {
@@ -207,7 +207,9 @@ impl<A: Actor, T: Clone + PartialEq> DotStore for Seq<A, T> {
             while at < theirs.len {
                 let Some(id) = here(theirs.id.plus(at)) else { break };
                 let Some((ours, offset)) = self.order.span_of(id) else {
-                    let Some(next) = self.order.next_known(id).filter(|_| !self.order.is_short()) else { break };
+                    let Some(next) = self.order.next_known(id).filter(|_| !self.order.has_missing_nodes()) else {
+                        break;
+                    };
                     at += (next - id.counter).min((theirs.len - at) as u64) as usize;
                     continue;
                 };
@@ -230,7 +232,7 @@ impl<A: Actor, T: Clone + PartialEq> DotStore for Seq<A, T> {
     }
 
     fn join(&mut self, own: &CausalContext<A>, other: &Self, theirs: &CausalContext<A>) {
-        self.kill_gone(other, theirs);
+        self.apply_removals(other, theirs);
         self.absorb(other, own, Ordered::settle);
     }
 
@@ -239,7 +241,7 @@ impl<A: Actor, T: Clone + PartialEq> DotStore for Seq<A, T> {
     }
 
     fn group(&mut self, own: &CausalContext<A>, other: &Self, theirs: &CausalContext<A>) {
-        self.kill_gone(other, theirs);
+        self.apply_removals(other, theirs);
         self.absorb(other, own, Ordered::keep);
     }
 
@@ -344,9 +346,9 @@ impl<A: Actor, T: Clone + PartialEq> Edit<'_, Seq<A, T>> {
         let indexes = within(indexes, self.len());
         let (base, delta, _) = self.open();
         let Seq { order, draft, .. } = delta;
-        base.into_iter().for_each(|base| base.order.placed.foresee(indexes.clone()));
-        let pieces = match draft.picture(base.map_or(0, Seq::len)) {
-            Some(picture) => picture.range(indexes),
+        base.into_iter().for_each(|base| base.order.placed.request_nodes(indexes.clone()));
+        let pieces = match draft.overlay(base.map_or(0, Seq::len)) {
+            Some(overlay) => overlay.range(indexes),
             None => vec![Piece::Before(indexes)],
         };
         let mut values = Vec::new();
@@ -420,15 +422,15 @@ impl<A: Actor, T: Clone + PartialEq> Edit<'_, Seq<A, T>> {
         let (base, delta, session) = self.open();
         session.check_indexes()?;
         let before = base.map_or(0, Seq::len);
-        let pieces = match delta.draft.picture(before) {
-            Some(picture) => picture.range(indexes.clone()),
+        let pieces = match delta.draft.overlay(before) {
+            Some(overlay) => overlay.range(indexes.clone()),
             None => vec![Piece::Before(indexes.clone())],
         };
         for piece in pieces {
             match (piece, base) {
                 (Piece::New { id, len }, _) => delta.order.kill(id, len),
                 (Piece::Before(range), Some(base)) => {
-                    base.order.placed.foresee(range.clone());
+                    base.order.placed.request_nodes(range.clone());
                     let (place, offset) = base.order.placed.find(range.start).unzip();
                     let (mut from, mut left) = (offset.unwrap_or(0), range.len());
                     for span in base.order.placed.iter_from(place).filter(|span| span.is_live()) {
@@ -452,8 +454,8 @@ impl<A: Actor, T: Clone + PartialEq> Edit<'_, Seq<A, T>> {
     /// Returns the id of the element at an index, with the delta's actor numbers.
     fn id_at(&mut self, index: usize) -> Option<Id> {
         let (base, delta, _) = self.open();
-        let picture = delta.draft.picture(base.map_or(0, Seq::len));
-        let index = match picture.and_then(|picture| picture.range(index..index + 1).pop()) {
+        let overlay = delta.draft.overlay(base.map_or(0, Seq::len));
+        let index = match overlay.and_then(|overlay| overlay.range(index..index + 1).pop()) {
             Some(Piece::New { id, .. }) => return Some(id),
             Some(Piece::Before(range)) => range.start,
             None => index,
@@ -466,7 +468,7 @@ impl<A: Actor, T: Clone + PartialEq> Edit<'_, Seq<A, T>> {
     /// Returns the id of the next element, including tombstones, with the delta's actor numbers.
     fn successor(&mut self, of: Option<Id>) -> Option<Id> {
         let (base, delta, _) = self.open();
-        if let Some(changed) = delta.draft.picture(base.map_or(0, Seq::len)).and_then(|picture| picture.successor(of)) {
+        if let Some(changed) = delta.draft.overlay(base.map_or(0, Seq::len)).and_then(|overlay| overlay.successor(of)) {
             return changed;
         }
         let Some(base) = base else { return of.and_then(|id| delta.next_new(id)) };

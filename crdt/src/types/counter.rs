@@ -54,7 +54,7 @@ impl<A: Actor> Payload<A> for Contribution<A> {
     }
 
     fn check_seen(place: &Edit<'_, DotFun<A, Self>>) -> Result<(), Error<A>> {
-        is_as_seen(place)
+        check_not_advanced(place)
     }
 }
 
@@ -82,7 +82,7 @@ fn marks<'a, A: Actor + 'a>(live: impl Iterator<Item = (&'a Dot<A>, &'a Contribu
 ///
 /// # Errors
 /// [`Error::Stale`] if one has.
-fn is_as_seen<A: Actor>(place: &Edit<'_, Live<A>>) -> Result<(), Error<A>> {
+fn check_not_advanced<A: Actor>(place: &Edit<'_, Live<A>>) -> Result<(), Error<A>> {
     let moved = place.everything().any(|(dot, said)| match said {
         Contribution::Tally(tally) => {
             let (all, some) = place.sees_run(&dot.actor, Run { first: tally.run, last: dot.counter });
@@ -229,7 +229,7 @@ impl<A: Actor> Edit<'_, Num<A>> {
     pub fn set(&mut self, value: i64) -> Result<(), Error<A>> {
         let at = self.now();
         let mut place = self.field(|num| &num.live, |num| &mut num.live);
-        is_as_seen(&place)?;
+        check_not_advanced(&place)?;
         let seen = marks(place.live());
         place.replace(Contribution::Set { at, value, seen }).map(drop)
     }

@@ -313,7 +313,7 @@ impl<A: Actor, M: Ord + Clone> Edit<'_, ZSet<A, M>> {
             return self.current().by_rank(ranks).map(cloned).collect();
         }
         let Some(base) = self.base else { return Vec::new() };
-        base.order.foresee(ranks.clone());
+        base.order.request_nodes(ranks.clone());
         base.by_rank(ranks).map(cloned).collect()
     }
 

@@ -23,7 +23,7 @@ impl Cluster {
     }
 
     /// Commits a layout of equal shares if one is due and this node is the claimant.
-    pub(super) fn share_out(&mut self, now_ms: u64, out: &mut Vec<ClusterAction>) {
+    pub(super) fn commit_equal_shares(&mut self, now_ms: u64, out: &mut Vec<ClusterAction>) {
         if self.commits_by_itself && self.members.layouts.are_automatic() && self.is_claimant() && self.is_layout_due()
         {
             let (layout, plan) = equal_shares(&self.members);

@@ -26,7 +26,7 @@ impl Cluster {
                 }
                 if digest != self.digest() {
                     out.push(ClusterAction::Send(from, Gossip::List(Box::new(self.members.clone()))));
-                    self.tell_decisions(from, out);
+                    self.send_metadata(from, out);
                 }
             }
             Gossip::List(mut list) => {
@@ -35,7 +35,7 @@ impl Cluster {
                 let leaves_room =
                     |it: &Member| it.incarnation.0 < Incarnation::LAST.0 / 2 && it.version < LAST_VERSION / 2;
                 list.nodes.retain(|node, member| *node == from || leaves_room(member));
-                if let Some(replaced) = self.drop_usurpers(from, &mut list) {
+                if let Some(replaced) = self.drop_false_replacements(from, &mut list) {
                     out.push(ClusterAction::Doubted { by: from, replaced });
                 }
                 self.merge(*list, now_ms, out);
@@ -43,7 +43,7 @@ impl Cluster {
             Gossip::Detector(word) => self.detect(out, |detector, out| detector.hear(&word, now_ms, out)),
             Gossip::Decided(cluster, decisions) => {
                 if self.members.cluster.may_meet(cluster) && self.decisions.merge(&decisions) {
-                    self.have_decided(out);
+                    self.publish_metadata(out);
                 }
             }
         }
@@ -52,7 +52,7 @@ impl Cluster {
     /// Removes entries that claim to replace a node that is alive here, and returns one such node. Otherwise any
     /// process that reaches the peer port could evict healthy nodes. A claim that another member has accepted is kept,
     /// because all member lists must converge.
-    fn drop_usurpers(&self, from: NodeId, list: &mut Members) -> Option<NodeId> {
+    fn drop_false_replacements(&self, from: NodeId, list: &mut Members) -> Option<NodeId> {
         let mut doubted = None;
         let is_member = self.members.current().any(|(node, _)| *node == from);
         list.nodes.retain(|node, member| {
@@ -104,7 +104,7 @@ impl Cluster {
             self.connect(out);
             self.publish(now_ms, out);
             self.tell_all(out);
-            self.share_out(now_ms, out);
+            self.commit_equal_shares(now_ms, out);
         }
     }
 }

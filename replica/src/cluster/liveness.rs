@@ -74,7 +74,7 @@ impl Cluster {
         let stretch_percent = self.health.stretch_percent();
         self.detect(out, |detector, out| detector.tick(now_ms, stretch_percent, out));
         self.publish(now_ms, out);
-        self.share_out(now_ms, out);
+        self.commit_equal_shares(now_ms, out);
         for (node, _) in self.members.current().filter(|(node, _)| **node != self.me) {
             out.push(ClusterAction::Send(*node, self.beat(*node, now_ms)));
         }

@@ -20,18 +20,18 @@ impl Cluster {
     /// [`Undecided`] if a size limit would be exceeded.
     pub fn decide(&mut self, name: &[u8], value: Option<&[u8]>, out: &mut Vec<ClusterAction>) -> Result<(), Undecided> {
         self.decisions.decide(self.actor(), name, value)?;
-        self.have_decided(out);
+        self.publish_metadata(out);
         Ok(())
     }
 
-    pub(super) fn have_decided(&self, out: &mut Vec<ClusterAction>) {
+    pub(super) fn publish_metadata(&self, out: &mut Vec<ClusterAction>) {
         out.push(ClusterAction::Decided(Arc::new(self.decisions.clone())));
         for node in self.view.alive.iter().filter(|node| **node != self.me) {
-            self.tell_decisions(*node, out);
+            self.send_metadata(*node, out);
         }
     }
 
-    pub(super) fn tell_decisions(&self, to: NodeId, out: &mut Vec<ClusterAction>) {
+    pub(super) fn send_metadata(&self, to: NodeId, out: &mut Vec<ClusterAction>) {
         if !self.decisions.is_empty() {
             let decided = Gossip::Decided(self.members.cluster, Box::new(self.decisions.clone()));
             out.push(ClusterAction::Send(to, decided));

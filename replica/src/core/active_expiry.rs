@@ -45,7 +45,7 @@ impl ActiveExpiry {
 
 impl Core {
     /// Sweeps the next partition in the queue, if a sweep is due.
-    pub(super) fn end_some(&mut self, step: &mut Step<'_>) {
+    pub(super) fn sweep_next(&mut self, step: &mut Step<'_>) {
         if self.active_expiry.next_ms().is_none_or(|next_ms| next_ms > step.now.mono_ms) {
             return;
         }
@@ -74,13 +74,13 @@ impl Core {
         if self.amnesia
             || slot.was_away
             || view.coordinator(slot.id) != Some(self.me.node)
-            || slot.visitors().any(|it| view.alive.contains(&it))
+            || slot.stand_ins_with_data().any(|it| view.alive.contains(&it))
         {
             return None;
         }
         let mut others = replicas.all().filter(|node| *node != self.me.node && view.alive.contains(node));
         let until_ms = others.try_fold(now_ms, |until_ms, node| Some(until_ms.min(heard_ms(&node)?)))?;
-        if replicas.all().chain(slot.visitors()).all(|node| view.alive.contains(&node)) {
+        if replicas.all().chain(slot.stand_ins_with_data()).all(|node| view.alive.contains(&node)) {
             return Some((until_ms, Sweep::AllHeard));
         }
         let (grace_ms, answering) =
@@ -93,13 +93,13 @@ impl Core {
     fn due_sweep(&self, view: &View, slot: &Partition, now_ms: u64) -> Option<(u64, Sweep)> {
         let heard_ms =
             |node: &NodeId| slot.peers.get(node).filter(|_| slot.knows_all_of(node)).map(|peer| peer.heard_ms);
-        self.sweepable(view, slot, now_ms, heard_ms).filter(|(until_ms, _)| slot.may_end(*until_ms))
+        self.sweepable(view, slot, now_ms, heard_ms).filter(|(until_ms, _)| slot.may_expire(*until_ms))
     }
 
     /// Queues a sweep that was waiting for a replica's clock.
-    pub(super) fn end_if_heard(&mut self, step: &Step<'_>, view: &View, partition: PartitionId) {
+    pub(super) fn sweep_if_heard(&mut self, step: &Step<'_>, view: &View, partition: PartitionId) {
         let slot =
-            self.partitions[usize::from(partition.number())].as_ref().filter(|slot| slot.may_end(step.now.wall_ms));
+            self.partitions[usize::from(partition.number())].as_ref().filter(|slot| slot.may_expire(step.now.wall_ms));
         if slot.is_some_and(|slot| self.due_sweep(view, slot, step.now.wall_ms).is_some()) {
             self.active_expiry.add(partition);
         }
@@ -111,7 +111,9 @@ impl Core {
         let (now_ms, me) = (step.now.wall_ms, self.me.node);
         let others: Vec<NodeId> = view.replicas(partition).all().filter(|node| *node != me).collect();
         let Some((until_ms, sweep)) = self.due_sweep(view, slot, now_ms) else {
-            if self.sweepable(view, slot, now_ms, |_| Some(now_ms)).is_some_and(|(until_ms, _)| slot.may_end(until_ms))
+            if self
+                .sweepable(view, slot, now_ms, |_| Some(now_ms))
+                .is_some_and(|(until_ms, _)| slot.may_expire(until_ms))
             {
                 for node in others.into_iter().filter(|node| view.alive.contains(node)) {
                     self.tell(step, view, partition, node, true);
@@ -128,7 +130,7 @@ impl Core {
                     p.write(txn, &key, &Order { write: &Write::RemoveKey, moment, procedures: procedures.as_ref() })?.1,
                 );
             }
-            Ok::<_, Failure>((changes, before.saturating_sub(p.live_keys()), p.may_end(now_ms)))
+            Ok::<_, Failure>((changes, before.saturating_sub(p.live_keys()), p.may_expire(now_ms)))
         });
         match ended {
             Ok((changes, keys, has_more)) => {

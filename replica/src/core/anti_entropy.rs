@@ -43,7 +43,7 @@ impl Core {
             0 => Incarnation(u32::MAX),
             after_ms => Incarnation::by(step.now.wall_ms.saturating_sub(after_ms)),
         };
-        if view.coordinator(partition) == Some(me) && slot.may_end(step.now.wall_ms) {
+        if view.coordinator(partition) == Some(me) && slot.may_expire(step.now.wall_ms) {
             self.active_expiry.add(partition);
         }
         let Some(slot) = self.partitions[usize::from(number)].as_mut() else { return };
@@ -96,7 +96,7 @@ impl Core {
         for node in others.into_iter().filter(|node| *node != me && view.alive.contains(node)) {
             let Some(slot) = self.partitions[usize::from(number)].as_mut() else { return };
             let peer = slot.peers.get(&node);
-            let is_unsure = slot.is_behind || slot.was_away || slot.awaits_words();
+            let is_unsure = slot.is_behind || slot.was_away || slot.awaits_reports();
             let wants_word = is_orphaned || may_let_go || is_filled_by_all || is_unsure;
             let known = peer.is_some_and(|peer| {
                 let told = peer.told.as_ref().is_some_and(|(in_, told)| *in_ == placement && told == slot.clock());
@@ -186,7 +186,7 @@ impl Core {
         }
         self.quietly(step, partition, |p, txn| p.advance_stability(txn));
         self.settle_ownership(step, partition);
-        self.end_if_heard(step, &view, partition);
+        self.sweep_if_heard(step, &view, partition);
     }
 
     /// Answers whether this node has fenced an actor, and with the events that it has of it.

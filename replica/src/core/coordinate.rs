@@ -26,7 +26,7 @@ use crate::quorum::{AckLevel, Holder, Need, Nodes, Part, QuorumKind, Receipt, Ve
 pub use hedge::HedgeCount;
 pub(super) use hedge::Hedges;
 pub(super) use in_place::InPlace;
-pub(super) use session::{Bringing, Parked};
+pub(super) use session::{Parked, WriteBack};
 
 /// A request that waits for other nodes.
 #[derive(Debug)]
@@ -38,7 +38,7 @@ pub(super) struct Pending {
     /// The nodes that have acknowledged or answered.
     receipt: Receipt,
     /// The nodes that have declined.
-    barren: Vec<NodeId>,
+    declined: Vec<NodeId>,
     what: Awaited,
     /// Bootstrapping nodes that hold the write.
     being_filled: Vec<(NodeId, AckLevel)>,
@@ -105,7 +105,7 @@ impl Task {
             partition,
             need,
             receipt: Receipt::default(),
-            barren: Vec::new(),
+            declined: Vec::new(),
             what,
             being_filled: Vec::new(),
             placement,
@@ -274,7 +274,7 @@ impl Core {
             Awaited::Forwarded { .. } | Awaited::Explain { .. } => Verdict::Open,
             Awaited::Write(_) | Awaited::Read(_) => {
                 let mut possible = self.candidates(pending.partition);
-                possible.retain(|node| !pending.barren.contains(node));
+                possible.retain(|node| !pending.declined.contains(node));
                 possible.extend(
                     pending.receipt.all().into_iter().filter(|node| !possible.contains(node)).collect::<Nodes>(),
                 );
@@ -317,8 +317,8 @@ impl Core {
     /// Records that a node cannot take part.
     pub(super) fn on_nothing(&mut self, step: &mut Step<'_>, from: NodeId, ticket: Ticket) {
         if let Some(pending) = self.pending.get_mut(&ticket) {
-            if !pending.barren.contains(&from) {
-                pending.barren.push(from);
+            if !pending.declined.contains(&from) {
+                pending.declined.push(from);
             }
             self.ask_the_rest(step, ticket);
             self.settle_one(step, ticket);

@@ -49,7 +49,7 @@ impl Core {
     pub(super) fn release(&mut self, step: &mut Step<'_>, until: Until, action: Action) {
         match self.waits_for(until) {
             Some(seq) => {
-                let weight = self.scales.weigh_action(&action);
+                let weight = self.scales.reserve_for_action(&action);
                 self.hold(seq, Held::Action(action, weight));
             }
             None => step.out.push(action),

@@ -1,7 +1,7 @@
 //! Tracks previous owners that may still serve a partition because they have not seen the new layout.
 //!
 //! A node that served or was bootstrapping a partition keeps answering for it until it learns of the move. A strict
-//! write counts it among the nodes that lack the write, until it reports that it no longer serves (`is_missing_at_few`
+//! write counts it among the nodes that lack the write, until it reports that it no longer serves (`meets_every_read_quorum`
 //! of [`Replicas`]). A node that skipped a layout cannot know who owned the partition in between, so it counts every
 //! member. A dead node never reports, so other nodes are asked too: if one of them, under the same layouts, does not
 //! count a node, then that node is an owner in no view.

@@ -30,16 +30,16 @@ impl ReadBudget {
     }
 
     /// Counts the answer that an action carries, while the action waits for a flush.
-    pub(in crate::core) fn weigh_action(&self, action: &Action) -> Option<Reservation> {
+    pub(in crate::core) fn reserve_for_action(&self, action: &Action) -> Option<Reservation> {
         match action {
             Action::Answer(_, answer) | Action::Send(_, Message::Forwarded(_, _, answer)) => {
-                self.weigh_if_large(answer.size_bytes())
+                self.reserve_if_large(answer.size_bytes())
             }
             _ => None,
         }
     }
 
-    pub(crate) fn weigh_if_large(&self, bytes: usize) -> Option<Reservation> {
+    pub(crate) fn reserve_if_large(&self, bytes: usize) -> Option<Reservation> {
         (bytes >= WEIGHED_FROM_BYTES).then(|| self.weigh(bytes))
     }
 

@@ -24,7 +24,7 @@ impl Core {
         let start = txn.mark();
         let outcome = match work(slot, &mut txn) {
             Ok(result) => {
-                slot.seal(&mut txn);
+                slot.save_meta(&mut txn);
                 let has_changed = txn.has_changed_since(&start);
                 self.last_batch.0 += u64::from(is_first && has_changed);
                 if has_changed {

@@ -153,7 +153,7 @@ impl Core {
             && replicas.filling.is_empty()
             && replicas.former.is_empty()
             && replicas.serving.iter().all(has_clock)
-            && slot.visitors().next().is_none()
+            && slot.stand_ins_with_data().next().is_none()
             && self.can_be_read(partition)
             && !self.amnesia
     }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use crate::core::{Action, Core, Step};
 use crate::layout::View;
 use crate::message::claims::{Gone, Roster};
-use crate::partition::Picture;
+use crate::partition::PartitionView;
 
 impl Core {
     /// Marks owned partitions as stale after a process pause, during which other nodes may have taken writes.
@@ -32,7 +32,7 @@ impl Core {
         let roster = Arc::new(Roster { runs, gone });
         for partition in self.partitions.iter_mut().flatten() {
             let replicas = view.replicas(partition.id);
-            partition.set_picture(Picture {
+            partition.set_view(PartitionView {
                 others: replicas.all().filter(|node| *node != me).collect(),
                 former: replicas.former.iter().copied().filter(|node| *node != me).collect(),
                 is_replica: replicas.contains(me),

@@ -26,11 +26,11 @@ const DIRECT: Duration = Duration::from_millis(200);
 /// The time that a suspected node has to refute the suspicion.
 const SUSPICION: Duration = Duration::from_millis(1_000);
 /// The interval at which updates are gossiped, even without probes.
-const HAND_ON: Duration = Duration::from_millis(250);
+const GOSSIP_PERIOD: Duration = Duration::from_millis(250);
 /// The interval at which dead nodes are contacted again.
-const ASK_AGAIN: Duration = Duration::from_millis(2_000);
+const DEAD_RETRY_PERIOD: Duration = Duration::from_millis(2_000);
 /// The maximum size of a message.
-const WORD_BYTES: usize = 1_400;
+const PACKET_BYTES: usize = 1_400;
 /// The maximum number of pending timers. More indicate invented nodes, and further suspicions are dropped.
 const TIMERS: usize = 16_384;
 /// The number of messages accepted between two ticks, plus [`WORDS_PER_MEMBER`] for each member. Without a limit, two
@@ -68,12 +68,12 @@ type Machine = Foca<Process, PostcardCodec, SmallRng, NoCustomBroadcast>;
 
 /// The messages and timers that foca requests.
 #[derive(Default)]
-struct Wishes {
+struct FocaOutput {
     words: Vec<Word>,
     timers: Vec<(Duration, Timer<Process>)>,
 }
 
-impl Runtime<Process> for Wishes {
+impl Runtime<Process> for FocaOutput {
     fn notify(&mut self, _: Notification<'_, Process>) {}
 
     fn send_to(&mut self, to: Process, data: &[u8]) {
@@ -119,11 +119,11 @@ impl Swim {
             suspect_to_down_after: SUSPICION,
             // A later incarnation has another identity, and a node that returns renews its own.
             remove_down_after: None,
-            max_packet_size: NonZeroUsize::MIN.saturating_add(WORD_BYTES - 1),
+            max_packet_size: NonZeroUsize::MIN.saturating_add(PACKET_BYTES - 1),
             notify_down_members: true,
             periodic_announce: None,
-            periodic_announce_to_down_members: every(ASK_AGAIN, one),
-            periodic_gossip: every(HAND_ON, few),
+            periodic_announce_to_down_members: every(DEAD_RETRY_PERIOD, one),
+            periodic_gossip: every(GOSSIP_PERIOD, few),
         };
         let seed = hash_of(me.0.as_bytes()) ^ u64::from(run.0);
         let process = Process { node: me, run, returned: 0 };
@@ -144,9 +144,9 @@ impl Swim {
         &mut self,
         now_ms: u64,
         out: &mut Vec<Word>,
-        work: impl FnOnce(&mut Machine, &mut Wishes) -> Result<(), foca::Error>,
+        work: impl FnOnce(&mut Machine, &mut FocaOutput) -> Result<(), foca::Error>,
     ) {
-        let mut wishes = Wishes::default();
+        let mut wishes = FocaOutput::default();
         // Undecodable and outdated input is ignored.
         let _ = work(&mut self.foca, &mut wishes);
         for (after, timer) in wishes.timers {
@@ -201,7 +201,7 @@ impl Detector for Swim {
         }
         // With no live member foca stops probing, so two nodes that declared each other dead would never reconnect.
         if self.foca.num_members() == 0 && now_ms >= self.ask_again_at_ms {
-            self.ask_again_at_ms = now_ms + ASK_AGAIN.as_millis() as u64;
+            self.ask_again_at_ms = now_ms + DEAD_RETRY_PERIOD.as_millis() as u64;
             let known: Vec<_> = self.foca.iter_membership_state().map(|it| it.id().clone()).collect();
             for process in known {
                 self.with(now_ms, out, |foca, wishes| foca.announce(process, wishes));

@@ -174,11 +174,11 @@ impl Members {
         let ranked = ranked(current, partition);
         let is_filled = |node: &NodeId| self.nodes.get(node).is_some_and(|m| m.filled.contains(partition));
         let filled: Vec<NodeId> = ranked.iter().filter(|node| is_filled(node)).copied().collect();
-        let makes_good = |node: &&NodeId| {
+        let is_rebuilding = |node: &&NodeId| {
             let own = self.nodes.get(node).filter(|own| !own.filled.contains(partition));
             own.is_some_and(|own| own.lost.contains(partition) || own.replaces.iter().any(is_filled))
         };
-        let lost: Vec<NodeId> = ranked.iter().filter(makes_good).copied().collect();
+        let lost: Vec<NodeId> = ranked.iter().filter(is_rebuilding).copied().collect();
         let of = |owners: Vec<NodeId>| {
             let wanted = owners.len().min(current.len());
             let mut successors: Vec<NodeId> = owners.into_iter().filter_map(|node| self.successor(node)).collect();

@@ -153,7 +153,7 @@ impl Partition {
         }
         if cell.id.kind == CellKind::Deadline {
             open.record.has_deadline = keep;
-            self.note_ending(txn, &open.key, cell.deadline_ms, Ttls::of(&cell.state.live).due_ms());
+            self.note_expiry(txn, &open.key, cell.deadline_ms, Ttls::of(&cell.state.live).due_ms());
         }
         open.record.cells = (open.record.cells + u64::from(keep)).saturating_sub(u64::from(cell.stored));
         let path = record::cell(self.id, &open.key, &cell.id);

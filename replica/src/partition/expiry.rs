@@ -100,7 +100,7 @@ impl Partition {
 
     /// The TTLs of a key of which anything has expired.
     pub(super) fn hiding(&self, txn: &Txn<'_>, key: &[u8], now_ms: u64) -> Result<Option<Ttls>, StoreError> {
-        if self.next_ending_ms.is_none() {
+        if self.next_expiry_ms.is_none() {
             return Ok(None);
         }
         let open = self.open(txn, key)?;

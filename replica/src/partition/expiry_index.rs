@@ -46,11 +46,11 @@ impl Census {
 
 impl Partition {
     /// Keeps the index in step with a key's TTL cell.
-    pub(super) fn note_ending(&mut self, txn: &mut Txn<'_>, key: &[u8], before_ms: Option<u64>, now_ms: Option<u64>) {
+    pub(super) fn note_expiry(&mut self, txn: &mut Txn<'_>, key: &[u8], before_ms: Option<u64>, now_ms: Option<u64>) {
         if before_ms != now_ms {
             before_ms.into_iter().for_each(|at_ms| txn.remove(record::ending(self.id, at_ms, key)));
             now_ms.into_iter().for_each(|at_ms| txn.put(record::ending(self.id, at_ms, key), Vec::new()));
-            self.next_ending_ms = self.next_ending_ms.into_iter().chain(now_ms).min();
+            self.next_expiry_ms = self.next_expiry_ms.into_iter().chain(now_ms).min();
             if now_ms.is_some_and(|at_ms| at_ms < self.census.get_mut().until_ms) {
                 self.census.get_mut().look_again(key);
             }
@@ -58,8 +58,8 @@ impl Partition {
     }
 
     /// Returns whether a key may be due by this time.
-    pub(crate) fn may_end(&self, now_ms: u64) -> bool {
-        self.next_ending_ms.is_some_and(|at_ms| at_ms <= now_ms)
+    pub(crate) fn may_expire(&self, now_ms: u64) -> bool {
+        self.next_expiry_ms.is_some_and(|at_ms| at_ms <= now_ms)
     }
 
     /// Up to `count` keys that are due between two times, both included, and when the next one is.
@@ -86,14 +86,14 @@ impl Partition {
     /// Up to `count` keys that are due by then, which the caller sweeps.
     pub(crate) fn ended(&mut self, txn: &mut Txn<'_>, until_ms: u64, count: usize) -> Result<Due, StoreError> {
         let (listed, mut keys);
-        ((listed, self.next_ending_ms), keys) = (self.due_between(txn, (0, until_ms), count)?, Vec::new());
+        ((listed, self.next_expiry_ms), keys) = (self.due_between(txn, (0, until_ms), count)?, Vec::new());
         for (at_ms, key) in listed {
             // A TTL cell that could not be read when it was replaced, or an earlier release, may have listed another time.
             let due_ms = self.ttls(txn, &self.open(txn, &key)?)?.and_then(|ttls| ttls.due_ms());
             if due_ms == Some(at_ms) {
                 keys.push((at_ms, key));
             } else {
-                self.note_ending(txn, &key, Some(at_ms), due_ms);
+                self.note_expiry(txn, &key, Some(at_ms), due_ms);
                 self.dirty = true;
             }
         }
@@ -103,7 +103,7 @@ impl Partition {
     /// Returns the number of unexpired keys.
     pub(crate) fn count(&self, txn: &Txn<'_>, now_ms: u64) -> Result<u64, StoreError> {
         let mut census = self.census.take();
-        if !self.may_end(now_ms) {
+        if !self.may_expire(now_ms) {
             return Ok(self.meta.live_keys);
         }
         if census.until_ms > now_ms + 1 {

@@ -480,7 +480,7 @@ impl Partition {
     }
 
     /// Everything that lives here, for comparing replicas: places with their dots, and the clock.
-    pub(crate) fn contents(&self, store: &dyn crate::store::Store) -> Result<crate::core::Contents, StoreError> {
+    pub(crate) fn contents(&self, store: &dyn crate::store::Store) -> Result<Contents, StoreError> {
         let txn = Txn::new(store, crate::store::Edits::new());
         let mut cells = std::collections::BTreeMap::new();
         for key in self.keys(&txn)? {
@@ -489,7 +489,7 @@ impl Partition {
                 cells.insert((key.clone(), id.clone()), self.load_cell(&txn, &open, id)?.state);
             }
         }
-        Ok(crate::core::Contents { clock: self.meta.clock.clone(), residual: self.meta.residual.clone(), cells })
+        Ok(Contents { clock: self.meta.clock.clone(), residual: self.meta.residual.clone(), cells })
     }
 }
 

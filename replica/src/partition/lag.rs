@@ -10,13 +10,13 @@ const DUE_MS: u64 = 3_000;
 
 /// Two earlier clocks, of which the older is due.
 #[derive(Debug, Default)]
-pub(super) struct Lately {
+pub(super) struct LagSamples {
     due: Context,
     next: Context,
     next_since_ms: u64,
 }
 
-impl Lately {
+impl LagSamples {
     /// Treats every event of this clock as due at once.
     pub(super) fn all_of(clock: &Context) -> Self {
         Self { due: clock.clone(), next: clock.clone(), next_since_ms: 0 }

@@ -196,7 +196,7 @@ mod tests {
     use crate::message::claims::Roster;
     use crate::message::{Change, ClockNote};
     use crate::model::place::{CellId, Place};
-    use crate::partition::{Partition, Picture};
+    use crate::partition::{Partition, PartitionView};
     use crate::store::{Edits, MemoryStore, Txn};
 
     fn actor(node: u128, run: u32) -> Actor {
@@ -210,7 +210,7 @@ mod tests {
         let runs = [actor(1, 1), actor(2, 2), actor(3, 1)].map(|actor| (actor.node, actor.incarnation));
         let roster = Roster { runs: BTreeMap::from(runs), ..Roster::default() };
         let (others, former) = (vec![actor(2, 2).node], former.to_vec());
-        partition.set_picture(Picture { others, former, is_replica: true, roster: Arc::new(roster) });
+        partition.set_view(PartitionView { others, former, is_replica: true, roster: Arc::new(roster) });
         partition
     }
 

@@ -1,10 +1,10 @@
 //! Runs map and reduce over a page of local keys.
 
-use crate::coverage::Reduced;
 use crate::operation::Failure;
 use crate::partition::Partition;
 use crate::partition::keys::Keys;
 use crate::partition::procedure::{Mapped, Procedures};
+use crate::partition::reduced::Reduced;
 use crate::partition::write::{Moment, Writing};
 use crate::record::{self, KeyHash};
 use crate::store::Txn;

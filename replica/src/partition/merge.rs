@@ -51,12 +51,12 @@ impl Partition {
                 Place::Key(key) => {
                     let mut open = self.open_lossy(txn, key)?;
                     self.remove_range(txn, &mut open, &change.seen)?;
-                    self.count_in(txn, change.dot, &change.place);
+                    self.add_to_clock(txn, change.dot, &change.place);
                     self.close(txn, open);
                 }
                 Place::Partition => {
                     self.remove_everything(txn, &change.seen)?;
-                    self.count_in(txn, change.dot, &change.place);
+                    self.add_to_clock(txn, change.dot, &change.place);
                 }
             }
         }
@@ -109,7 +109,7 @@ impl Partition {
                 self.note_reset(txn, &change.dot, &change.place);
             }
         }
-        self.count_in(txn, change.dot, &change.place);
+        self.add_to_clock(txn, change.dot, &change.place);
         if !self.meta.clock.covers(&change.seen) {
             cell.state.residual.union(&change.seen);
         }

@@ -27,9 +27,9 @@ const PLACED_BYTES: usize = 48;
 
 /// A score as bits that sort like the score. Cells of other kinds all have the same value.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-struct Reservation(u64);
+struct ScoreBits(u64);
 
-impl Reservation {
+impl ScoreBits {
     const SIGN: u64 = 1 << 63;
 
     fn of(score: f64) -> Self {
@@ -56,7 +56,7 @@ pub(crate) enum Stand {
 
 /// The primary sort key of a cell. Names break ties.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Score(Reservation);
+pub(crate) struct Score(ScoreBits);
 
 impl Stand {
     pub(super) fn of(kind: CellKind, live: &Cell) -> Self {
@@ -64,22 +64,22 @@ impl Stand {
             return Self::Nowhere;
         }
         if kind != CellKind::Score {
-            return Self::At(Score(Reservation::default()));
+            return Self::At(Score(ScoreBits::default()));
         }
         let number = reading::number(live).filter(|number| !number.is_nan());
-        number.map_or(Self::Nowhere, |number| Self::At(Score(Reservation::of(number))))
+        number.map_or(Self::Nowhere, |number| Self::At(Score(ScoreBits::of(number))))
     }
 }
 
 /// An entry of the index.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Placed {
-    weight: Reservation,
+    weight: ScoreBits,
     name: Box<[u8]>,
 }
 
 impl Placed {
-    fn key(&self) -> (Reservation, &[u8]) {
+    fn key(&self) -> (ScoreBits, &[u8]) {
         (self.weight, &self.name)
     }
 
@@ -88,7 +88,7 @@ impl Placed {
     }
 
     fn shown(&self) -> (&[u8], f64) {
-        let score = if self.weight == Reservation::default() { 0.0 } else { self.weight.score() };
+        let score = if self.weight == ScoreBits::default() { 0.0 } else { self.weight.score() };
         (&self.name, score)
     }
 }
@@ -122,7 +122,7 @@ impl Order {
     }
 
     /// Returns the block that has or would have a cell, and its position there.
-    fn find(&self, key: (Reservation, &[u8])) -> (usize, Result<usize, usize>) {
+    fn find(&self, key: (ScoreBits, &[u8])) -> (usize, Result<usize, usize>) {
         let at = self.blocks.partition_point(|block| block.last().is_some_and(|last| last.key() < key));
         match self.blocks.get(at) {
             Some(block) => (at, block.binary_search_by(|placed| placed.key().cmp(&key))),
@@ -134,7 +134,7 @@ impl Order {
         self.blocks[..at].iter().map(|block| block.len() as u64).sum()
     }
 
-    fn insert(&mut self, weight: Reservation, name: &[u8]) {
+    fn insert(&mut self, weight: ScoreBits, name: &[u8]) {
         let (at, place) = self.find((weight, name));
         let Err(place) = place else { return };
         let placed = Placed { weight, name: name.into() };
@@ -156,7 +156,7 @@ impl Order {
         }
     }
 
-    fn remove(&mut self, weight: Reservation, name: &[u8]) {
+    fn remove(&mut self, weight: ScoreBits, name: &[u8]) {
         let (at, Ok(place)) = self.find((weight, name)) else { return };
         self.bytes -= self.blocks[at].remove(place).bytes();
         if self.blocks[at].is_empty() {
@@ -191,9 +191,7 @@ impl Order {
 
     /// Returns the ranks of the cells with scores in this range.
     pub(super) fn between(&self, least: Bound<f64>, greatest: Bound<f64>) -> Range<u64> {
-        self.range((least.map(Reservation::of), greatest.map(Reservation::of)), |placed, weight| {
-            placed.weight.cmp(weight)
-        })
+        self.range((least.map(ScoreBits::of), greatest.map(ScoreBits::of)), |placed, weight| placed.weight.cmp(weight))
     }
 
     /// Returns the ranks between two bounds, under the given comparison.
@@ -419,22 +417,22 @@ mod tests {
 
     use quickcheck::quickcheck;
 
-    use super::{Order, Placed, Reservation, Score};
+    use super::{Order, Placed, Score, ScoreBits};
 
     #[test]
     fn weights_compare_as_scores_do() {
         let scores = [f64::NEG_INFINITY, -1e300, -2.5, -1.0, 0.0, 1e-300, 1.0, 2.5, 9e15, f64::INFINITY];
         for pair in scores.windows(2) {
-            assert!(Reservation::of(pair[0]) < Reservation::of(pair[1]), "{pair:?}");
+            assert!(ScoreBits::of(pair[0]) < ScoreBits::of(pair[1]), "{pair:?}");
         }
-        assert_eq!(Reservation::of(-0.0), Reservation::of(0.0));
-        assert_eq!(scores.map(|score| Reservation::of(score).score()), scores);
+        assert_eq!(ScoreBits::of(-0.0), ScoreBits::of(0.0));
+        assert_eq!(scores.map(|score| ScoreBits::of(score).score()), scores);
     }
 
     quickcheck! {
         /// Against a set in order, from which places are counted.
         fn an_order_has_its_cells_at_the_places_they_are_at(begin: Vec<(i8, u8)>, changes: Vec<(bool, i8, u8)>) -> bool {
-            let cell = |score: i8, name: u8| (Reservation::of(f64::from(score)), vec![name]);
+            let cell = |score: i8, name: u8| (ScoreBits::of(f64::from(score)), vec![name]);
             let mut model: BTreeSet<_> = begin.iter().map(|(score, name)| cell(*score, *name)).collect();
             let begin = model.iter().map(|(weight, name)| Placed { weight: *weight, name: name.clone().into() });
             let mut order = Order::of(begin.collect());
@@ -474,7 +472,7 @@ mod tests {
         let mut order = Order::default();
         assert_eq!(order.named(Bound::Unbounded, Bound::Unbounded), Some(0..0));
         for name in ["b", "d", "a", "c"] {
-            order.insert(Reservation::of(1.0), name.as_bytes());
+            order.insert(ScoreBits::of(1.0), name.as_bytes());
         }
         let named = |least: Bound<&str>, greatest: Bound<&str>| {
             order.named(least.map(str::as_bytes), greatest.map(str::as_bytes))
@@ -484,7 +482,7 @@ mod tests {
         assert_eq!(named(Bound::Excluded("b"), Bound::Included("d")), Some(2..4));
         assert_eq!(named(Bound::Included("x"), Bound::Unbounded), Some(4..4));
         assert_eq!(named(Bound::Included("c"), Bound::Included("b")), Some(2..2));
-        order.insert(Reservation::of(2.0), b"a");
+        order.insert(ScoreBits::of(2.0), b"a");
         assert_eq!(order.named(Bound::Unbounded, Bound::Unbounded), None);
     }
 
@@ -493,7 +491,7 @@ mod tests {
         let mut order = Order::default();
         let name = |n: u32| n.wrapping_mul(2_654_435_761).to_be_bytes();
         for n in 0..10_000 {
-            order.insert(Reservation::of(f64::from(n % 100)), &name(n));
+            order.insert(ScoreBits::of(f64::from(n % 100)), &name(n));
         }
         assert_eq!(order.len(), 10_000);
         assert!(
@@ -503,7 +501,7 @@ mod tests {
         assert_eq!(order.between(Bound::Included(10.0), Bound::Excluded(12.0)), 1_000..1_200);
         assert!(order.at(1_000..1_100).all(|(_, score)| score == 10.0));
         for n in 0..10_000 {
-            order.remove(Reservation::of(f64::from(n % 100)), &name(n));
+            order.remove(ScoreBits::of(f64::from(n % 100)), &name(n));
         }
         assert!(order.blocks.is_empty() && order.bytes == 0);
     }

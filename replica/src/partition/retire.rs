@@ -47,7 +47,7 @@ impl Partition {
     }
 
     /// Seals or fills retired incarnations where that is possible now.
-    pub(super) fn count_runs_that_are_over(&mut self, txn: &Txn<'_>) -> Result<(), StoreError> {
+    pub(super) fn retire_incarnations(&mut self, txn: &Txn<'_>) -> Result<(), StoreError> {
         if !self.is_replica || self.inbound.is_some() || self.incomplete {
             return Ok(());
         }
@@ -100,7 +100,7 @@ impl Partition {
     }
 
     /// Returns whether any retired incarnation is still to be sealed or filled.
-    pub(super) fn has_runs_to_count(&self) -> bool {
+    pub(super) fn has_incarnations_to_retire(&self) -> bool {
         self.is_replica && !self.runs_after_others().is_empty()
     }
 

@@ -100,7 +100,7 @@ impl Partition {
     }
 
     /// Discards the closing reports after a view change, since a node may have handed events off after it reported.
-    pub(super) fn forget_words(&mut self) {
+    pub(super) fn forget_reports(&mut self) {
         self.stability.closing.values_mut().for_each(BTreeMap::clear);
     }
 
@@ -123,7 +123,7 @@ impl Partition {
     /// Returns the nodes to ask for their clocks: authors of open runs of increments, and stand-ins that last reported
     /// data. A stand-in's report that it dropped its copy may have been lost.
     pub(crate) fn asked_of(&self) -> BTreeSet<NodeId> {
-        self.stability.asked_of.iter().copied().chain(self.visitors()).collect()
+        self.stability.asked_of.iter().copied().chain(self.stand_ins_with_data()).collect()
     }
 
     /// Returns whether `context` is in the durable clock of every replica, and of every previous owner that still has
@@ -138,7 +138,7 @@ impl Partition {
         self.stability.closing.entry(author).or_default();
     }
 
-    pub(crate) fn awaits_words(&self) -> bool {
+    pub(crate) fn awaits_reports(&self) -> bool {
         !self.stability.asked_of.is_empty() || !self.stability.closing.is_empty()
     }
 
@@ -146,10 +146,10 @@ impl Partition {
     pub(crate) fn awaits_stability(&self) -> bool {
         self.stability.settling.is_some()
             || self.stability.is_unsettled
-            || self.awaits_words()
+            || self.awaits_reports()
             || self.log.has_stale()
             || self.stability.stable != self.meta.clock
-            || self.has_runs_to_count()
+            || self.has_incarnations_to_retire()
     }
 
     /// Recomputes the stable cut from what the other replicas have told, and forgets what is below it.
@@ -174,7 +174,7 @@ impl Partition {
             known.union(&peer.clock);
         }
         self.settle(txn, &stable, known)?;
-        self.count_runs_that_are_over(txn)
+        self.retire_incarnations(txn)
     }
 
     fn settle(&mut self, txn: &mut Txn<'_>, stable: &Context, known: Context) -> Result<(), StoreError> {
@@ -185,7 +185,7 @@ impl Partition {
             }
             Some(waiting) => self.stability.settling = Some(waiting),
             None if *stable != self.stability.settled => self.stability.settling = Some((stable.clone(), known)),
-            None if self.awaits_words() => self.drop_settled_resets(txn)?,
+            None if self.awaits_reports() => self.drop_settled_resets(txn)?,
             None => {}
         }
         self.stability.is_unsettled = *stable != self.stability.settled;

@@ -158,7 +158,7 @@ impl Partition {
             }
             for (dot, place) in &key.events {
                 if !self.meta.clock.contains(dot) {
-                    self.count_in(txn, *dot, place);
+                    self.add_to_clock(txn, *dot, place);
                 }
             }
             self.close(txn, open);

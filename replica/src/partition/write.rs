@@ -403,7 +403,7 @@ impl Partition {
         let resets = self.see_cells(txn, open, put, &mut seen)?;
         let change = Change { place: Place::Key(open.key.clone()), dot: self.mint(), entry: None, seen };
         self.remove_range(txn, open, &change.seen)?;
-        self.count_in(txn, change.dot, &change.place);
+        self.add_to_clock(txn, change.dot, &change.place);
         writing.own(change);
         self.put_resets(txn, open, resets, writing)
     }
@@ -424,7 +424,7 @@ impl Partition {
         }
         let change = Change { place: Place::Partition, dot: self.mint(), entry: None, seen };
         self.remove_everything(txn, &change.seen)?;
-        self.count_in(txn, change.dot, &change.place);
+        self.add_to_clock(txn, change.dot, &change.place);
         writing.own(change);
         for (key, resets) in resets.into_iter().filter(|(_, resets)| !resets.is_empty()) {
             let mut open = self.open(txn, &key)?;

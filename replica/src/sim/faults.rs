@@ -81,7 +81,7 @@ impl Fault {
 
 /// The faults that currently affect a node.
 #[derive(Debug, Default)]
-pub(super) struct Troubles {
+pub(super) struct ActiveFaults {
     /// The approximate time that it takes per event.
     pub(super) step_ms: u64,
     /// No sync completes before this time.
@@ -92,7 +92,7 @@ pub(super) struct Troubles {
 impl Node {
     /// Clears the node's faults, including a full disk.
     pub(super) fn relieve(&mut self) {
-        self.troubles = Troubles::default();
+        self.troubles = ActiveFaults::default();
         self.disk.room_batches = None;
     }
 }
@@ -222,7 +222,7 @@ impl World<'_> {
         self.crash(n);
         let node = &mut self.nodes[n];
         node.id = NodeId(Uuid::from_u128(node.id.0.as_u128() + (1 << 32)));
-        (node.incarnation, node.kept) = (Incarnation(0), crate::sim::knows_nobody());
+        (node.incarnation, node.kept) = (Incarnation(0), crate::sim::unjoined_members());
         node.disk.restore(crate::MemoryStore::default());
         (node.restored, node.backup) = (true, None);
     }

@@ -134,7 +134,7 @@ impl World<'_> {
             mono_ms: self.now_ms,
             wall_ms: (START_WALL_MS as i64 + self.now_ms as i64 + self.nodes[n].wall_offset_ms) as u64,
         };
-        self.knew = self.known_to_one_that_clears(n, &event);
+        self.knew = self.known_before_clear(n, &event);
         let node = &mut self.nodes[n];
         let Some((core, _)) = &mut node.running else { return };
         let mut actions = Vec::new();
@@ -157,7 +157,7 @@ impl World<'_> {
 
     /// The events known to a node that may be about to clear the partition. If the clear has waited for other requests,
     /// the answers to those count too.
-    pub(super) fn known_to_one_that_clears(&mut self, n: usize, event: &Event) -> Context {
+    pub(super) fn known_before_clear(&mut self, n: usize, event: &Event) -> Context {
         let clears = |request: &Request| matches!(request.operation, Operation::Write(crate::Write::Clear));
         let asked = match event {
             Event::Client(id, request) if clears(request) => {

@@ -15,7 +15,7 @@ use crate::resp::Reply;
 
 /// A client that waits.
 #[derive(Debug, Default)]
-struct Sleeper {
+struct BlockedClient {
     wake: Notify,
     /// Set by `CLIENT UNBLOCK`; 0 while it should keep waiting.
     told: AtomicU8,
@@ -24,22 +24,22 @@ struct Sleeper {
 /// Unblocked as if it had timed out.
 const OVER: u8 = 1;
 /// Unblocked with an error.
-const LET_GO: u8 = 2;
+const UNBLOCKED_WITH_ERROR: u8 = 2;
 
 /// A client's queue position: the kind that it pops (`None` if it only reads), and its arrival number.
 type Place = (Option<CellKind>, u64);
 
 #[derive(Debug, Default)]
-struct Sleepers {
-    by_key: HashMap<Vec<u8>, BTreeMap<Place, Arc<Sleeper>>>,
+struct BlockedByKey {
+    by_key: HashMap<Vec<u8>, BTreeMap<Place, Arc<BlockedClient>>>,
     arrivals: u64,
     /// By client id.
-    by_client: HashMap<u64, Arc<Sleeper>>,
+    by_client: HashMap<u64, Arc<BlockedClient>>,
 }
 
-impl Sleepers {
+impl BlockedByKey {
     /// Returns the clients that pop this kind from a key, or only read it, longest waiting first.
-    fn line(&self, key: &[u8], takes: Option<CellKind>) -> impl Iterator<Item = &Arc<Sleeper>> {
+    fn line(&self, key: &[u8], takes: Option<CellKind>) -> impl Iterator<Item = &Arc<BlockedClient>> {
         let line = self.by_key.get(key).into_iter().flat_map(move |all| all.range((takes, 0)..=(takes, u64::MAX)));
         line.map(|(_, sleeper)| sleeper)
     }
@@ -48,7 +48,7 @@ impl Sleepers {
 /// The blocked clients of this node, by key.
 #[derive(Debug, Default)]
 pub struct WaitingClients {
-    sleepers: Mutex<Sleepers>,
+    sleepers: Mutex<BlockedByKey>,
     /// The number of blocked clients. Most writes check only this.
     count: AtomicUsize,
 }
@@ -60,17 +60,17 @@ pub struct Waiting<'w> {
     keys: Vec<Vec<u8>>,
     client: u64,
     place: Place,
-    sleeper: Arc<Sleeper>,
+    sleeper: Arc<BlockedClient>,
 }
 
 impl WaitingClients {
-    fn with<T>(&self, work: impl FnOnce(&mut Sleepers) -> T) -> T {
+    fn with<T>(&self, work: impl FnOnce(&mut BlockedByKey) -> T) -> T {
         work(&mut self.sleepers.lock().unwrap_or_else(PoisonError::into_inner))
     }
 
     /// Blocks a client on these keys. A client that pops queues behind those already waiting.
     pub fn enter(&self, keys: &[Vec<u8>], client: u64, takes: Option<CellKind>) -> Waiting<'_> {
-        let sleeper = Arc::<Sleeper>::default();
+        let sleeper = Arc::<BlockedClient>::default();
         let place = self.with(|all| {
             all.arrivals += 1;
             let place = (takes, all.arrivals);
@@ -88,7 +88,7 @@ impl WaitingClients {
     pub fn let_go(&self, client: u64, with_error: bool) -> bool {
         let sleeper = self.with(|all| all.by_client.get(&client).cloned());
         sleeper.is_some_and(|sleeper| {
-            sleeper.told.store(if with_error { LET_GO } else { OVER }, Ordering::SeqCst);
+            sleeper.told.store(if with_error { UNBLOCKED_WITH_ERROR } else { OVER }, Ordering::SeqCst);
             sleeper.wake.notify_one();
             true
         })
@@ -146,7 +146,7 @@ impl Waiting<'_> {
     pub fn is_let_go(&self, with: Reply) -> Option<Reply> {
         match self.sleeper.told.load(Ordering::SeqCst) {
             OVER => Some(with),
-            LET_GO => Some(Reply::error("UNBLOCKED client unblocked via CLIENT UNBLOCK")),
+            UNBLOCKED_WITH_ERROR => Some(Reply::error("UNBLOCKED client unblocked via CLIENT UNBLOCK")),
             _ => None,
         }
     }

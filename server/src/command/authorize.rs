@@ -88,7 +88,7 @@ fn unknown_subcommand(command: &Command, arguments: &Arguments<'_>) -> Option<Re
 }
 
 /// Returns the name of the command or subcommand, if it has the wrong number of arguments.
-pub(super) fn name_if_miscounted(command: &Command, arguments: &Arguments<'_>) -> Option<String> {
+pub(super) fn name_if_wrong_arity(command: &Command, arguments: &Arguments<'_>) -> Option<String> {
     if !command.takes(arguments.len()) {
         return Some(command.name.to_ascii_lowercase());
     }

@@ -58,7 +58,7 @@ pub(super) fn run_inner(arguments: &Arguments<'_>, session: &mut Session, node: 
     }
     let command = match check(arguments, session, node) {
         Ok(command) => command,
-        Err(refused) if arguments.is(0, "EXEC") => return transactions::give_up(&refused, session).into(),
+        Err(refused) if arguments.is(0, "EXEC") => return transactions::abort_exec(&refused, session).into(),
         Err(refused) => {
             session.transaction.iter_mut().for_each(|transaction| transaction.is_broken = true);
             return refused.into();
@@ -135,7 +135,7 @@ pub(crate) fn execute(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: 
     let command = match known(arguments).and_then(permitted) {
         // A keyless command never runs on another node, whichever node sent it.
         Ok(command) => {
-            match [Some(command), inner_of(arguments)].into_iter().flatten().find(|it| it.is_of_its_node(node)) {
+            match [Some(command), inner_of(arguments)].into_iter().flatten().find(|it| it.is_node_local(node)) {
                 Some(of_its_node) => return Ok(keyless(of_its_node)),
                 None => command,
             }
@@ -203,7 +203,7 @@ pub fn is_in_turn(arguments: &Arguments<'_>) -> bool {
 /// ended.
 #[must_use]
 pub fn is_held_up(arguments: &Arguments<'_>, session: &Session, held: Paused) -> bool {
-    let writes = Command::changes_something;
+    let writes = Command::writes_or_publishes;
     let Some(command) = find(arguments.get(0)) else { return false };
     let ends = || command.name == "EXEC" || inner_of(arguments).is_some_and(|inner| inner.name == "EXEC");
     let gathered = session.transaction.iter().filter(|_| ends()).flat_map(|it| &it.commands);

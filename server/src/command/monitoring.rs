@@ -20,20 +20,20 @@ pub(crate) fn is_barred(command: &Command, session: &Session) -> bool {
 /// Shows a command that is about to begin.
 pub(crate) fn show(arguments: &Arguments<'_>, session: &Session, node: &Node) {
     // Hide refused commands, including those of unauthenticated clients.
-    let is_carried_out = |command: &Command| {
+    let is_executed = |command: &Command| {
         (session.is_authenticated || command.has(Flags::NO_AUTH))
-            && !administers(arguments)
+            && !is_admin_command(arguments)
             && !is_barred(command, session)
             && authorize::may(&session.user, command, arguments).is_ok()
     };
-    if known(arguments).is_ok_and(is_carried_out) {
+    if known(arguments).is_ok_and(is_executed) {
         node.monitors.show(&session.client.address, redacted(arguments).into_iter());
     }
 }
 
 /// Shows a command that a script has called.
 pub(crate) fn show_scripts(arguments: &Arguments<'_>, node: &Node) {
-    if node.monitors.are_there() && !administers(arguments) {
+    if node.monitors.are_there() && !is_admin_command(arguments) {
         node.monitors.show("lua", redacted(arguments).into_iter());
     }
 }
@@ -43,7 +43,7 @@ fn innermost<'a>(arguments: &Arguments<'a>) -> Arguments<'a> {
     std::iter::successors(Some(*arguments), options::inner).last().unwrap_or(*arguments)
 }
 
-fn administers(arguments: &Arguments<'_>) -> bool {
+fn is_admin_command(arguments: &Arguments<'_>) -> bool {
     find(innermost(arguments).get(0)).is_some_and(|command| command.has(Flags::ADMIN))
 }
 
@@ -122,7 +122,7 @@ mod tests {
             ("DOT.WITH R 1", false),
         ] {
             let words = kept(line);
-            assert_eq!(administers(&Arguments::kept(&words)), expected, "{line}");
+            assert_eq!(is_admin_command(&Arguments::kept(&words)), expected, "{line}");
         }
     }
 }

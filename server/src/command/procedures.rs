@@ -102,7 +102,7 @@ impl Procedures for Commands {
 /// Executes an encoded call, and encodes its reply.
 fn reply_to(call: &[u8], keys: &mut Keys<'_, '_>, node: &Arc<Node>) -> Result<Vec<u8>, Failure> {
     let reply = if let Ok(Plain::Command(words)) = postcard::from_bytes(call) {
-        (reentry().execute)(&Arguments::travelled(&words), keys, node)?
+        (reentry().execute)(&Arguments::from_call(&words), keys, node)?
     } else {
         let call = postcard::from_bytes(call).map_err(|_| Failure::NotUnderstood)?;
         execute(&call, None, keys, node)?

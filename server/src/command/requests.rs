@@ -151,7 +151,7 @@ pub(super) fn decide(deciding: Vec<Deciding>, node: &Node, finish: Finish) -> St
     let (mut requests, mut looks, mut of) = (Vec::with_capacity(deciding.len()), Vec::new(), Vec::new());
     for (place, Deciding { mut asked, keys, reads }) in deciding.into_iter().enumerate() {
         let only_adds = matches!(&asked.operation, Operation::Write(write) if effects::only_adds(write));
-        looks.extend(look_first(&mut asked, &keys, (only_adds, reads), node));
+        looks.extend(reads_before(&mut asked, &keys, (only_adds, reads), node));
         of.resize(looks.len(), place);
         requests.push(asked);
     }
@@ -190,7 +190,7 @@ pub(super) fn no_owner(partition: PartitionId, node: &Node) -> Answer {
 }
 
 /// Returns the reads that must precede a conditional request: one for each key, or none.
-fn look_first(
+fn reads_before(
     asked: &mut Request,
     keys: &[Vec<u8>],
     (only_adds, reads): (bool, Option<Quorum>),
@@ -309,7 +309,7 @@ pub(super) fn ask_then(asked: Request, node: &Node, then: impl FnOnce(Found, &Ar
 }
 
 /// Counts hits and misses, and notifies `keymiss` for missing keys. `keys` may be empty if that event is not wanted.
-pub(super) fn tell_missed<'a>(keys: &[Vec<u8>], answers: impl IntoIterator<Item = &'a Answer>, node: &Node) {
+pub(super) fn notify_misses<'a>(keys: &[Vec<u8>], answers: impl IntoIterator<Item = &'a Answer>, node: &Node) {
     for (place, answer) in answers.into_iter().enumerate() {
         let Answer::Found(found) = answer else { continue };
         node.stats.read(found.kind.is_some());

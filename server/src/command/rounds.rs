@@ -17,8 +17,8 @@ const CALLS_AT_ONCE: usize = 8;
 
 /// Returns how many of these requests to send before awaiting their answers.
 pub(crate) fn window(requests: &[Request]) -> usize {
-    let may_say_much = |request: &Request| matches!(&request.operation, Operation::Write(write) if !only_adds(write));
-    if requests.len() > CALLS_AT_ONCE && requests.iter().any(may_say_much) { CALLS_AT_ONCE } else { AT_ONCE }
+    let may_reply_much = |request: &Request| matches!(&request.operation, Operation::Write(write) if !only_adds(write));
+    if requests.len() > CALLS_AT_ONCE && requests.iter().any(may_reply_much) { CALLS_AT_ONCE } else { AT_ONCE }
 }
 
 impl Budget {

@@ -72,7 +72,7 @@ fn eval(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> S
 /// Sends the script's source with the call, because the coordinator may not have it cached.
 fn evalsha(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
     let mut list = arguments.to_kept();
-    bring_source(&mut list, node);
+    inline_source(&mut list, node);
     if list[0].0 == arguments.get(0) {
         return no_script().into();
     }
@@ -94,7 +94,7 @@ pub(super) fn prepare_for_exec(command: &mut [ByteString], node: &Node) -> Optio
     if is_named(command, &["EVAL", "EVAL_RO"]) {
         node.scripts.keep(Arguments::kept(command).get(1));
     }
-    bring_source(command, node);
+    inline_source(command, node);
     is_named(command, &["EVALSHA", "EVALSHA_RO"]).then(no_script)
 }
 
@@ -109,8 +109,8 @@ pub(super) fn with_time_to_run(step: Step, node: &Node) -> Step {
 }
 
 /// Rewrites an `EVALSHA` or `FCALL` as an `EVAL`, if this node knows the script or function.
-fn bring_source(command: &mut [ByteString], node: &Node) {
-    functions::bring_library(command, node);
+fn inline_source(command: &mut [ByteString], node: &Node) {
+    functions::inline_library(command, node);
     if let [name, script, ..] = command
         && ["EVALSHA", "EVALSHA_RO"].iter().any(|known| name.0.eq_ignore_ascii_case(known.as_bytes()))
         && let Some(source) = node.scripts.get(&String::from_utf8_lossy(&script.0).to_ascii_lowercase())

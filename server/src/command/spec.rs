@@ -191,7 +191,7 @@ impl Command {
 
     /// Returns whether the command concerns the client's own node rather than keys. A command on all keys counts as
     /// having keys if the cluster has one slot.
-    pub(super) fn is_of_its_node(&self, node: &Node) -> bool {
+    pub(super) fn is_node_local(&self, node: &Node) -> bool {
         self.keys == NO_KEYS && !self.has(Flags::ANYWHERE) && !(self.has(Flags::ALL_KEYS) && node.slots.are_one())
     }
 
@@ -205,7 +205,7 @@ impl Command {
     }
 
     /// Returns whether the command writes or publishes.
-    pub(super) fn changes_something(&self) -> bool {
+    pub(super) fn writes_or_publishes(&self) -> bool {
         self.has(Flags::WRITE) || self.has(Flags::PUBLISHES)
     }
 }

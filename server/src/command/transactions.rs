@@ -10,7 +10,7 @@ use std::sync::Arc;
 use replica::{Answer, ByteString, Operation};
 
 use crate::acl::Access;
-use crate::command::data::sorting::looks_elsewhere;
+use crate::command::data::sorting::reads_other_slots;
 use crate::command::limits::check_name;
 use crate::command::requests::{RequestOptions, call_on, request};
 use crate::command::scripting::{prepare_for_exec, with_time_to_run};
@@ -88,7 +88,7 @@ pub(super) fn queue(command: &Command, arguments: &Arguments<'_>, session: &mut 
         }
         return Reply::error("ERR DOT.WITH applies to a whole transaction: use DOT.WITH .. EXEC");
     }
-    if command.is_of_its_node(node) {
+    if command.is_node_local(node) {
         transaction.is_broken = true;
         return keyless(command);
     }
@@ -106,7 +106,7 @@ pub(super) fn queue(command: &Command, arguments: &Arguments<'_>, session: &mut 
 }
 
 /// Discards the transaction because the `EXEC` itself was refused.
-pub(super) fn give_up(refused: &Reply, session: &mut Session) -> Reply {
+pub(super) fn abort_exec(refused: &Reply, session: &mut Session) -> Reply {
     session.end_transaction();
     session.watched = Rc::default();
     let why = match refused {
@@ -191,7 +191,7 @@ fn keys_of(commands: &[Vec<ByteString>], watched: &Watched, node: &Node) -> Resu
     for kept in commands {
         let arguments = Arguments::kept(kept);
         if let Some(command) = find(arguments.get(0)) {
-            if looks_elsewhere(&arguments, node) {
+            if reads_other_slots(&arguments, node) {
                 return Err(Reply::cross_slot());
             }
             // The command itself reports bad arguments.

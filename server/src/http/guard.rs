@@ -27,7 +27,7 @@ pub(super) async fn check(State(app): State<App>, request: Request, next: Next) 
 }
 
 async fn serve(app: App, request: Request, next: Next) -> Response {
-    if is_of_another_site(request.headers(), !app.node.acl.is_open()) {
+    if is_cross_site(request.headers(), !app.node.acl.is_open()) {
         return problem(
             StatusCode::FORBIDDEN,
             "DENIED",
@@ -72,7 +72,7 @@ fn announced_bytes(headers: &HeaderMap) -> Option<u64> {
 
 /// Returns whether the request comes from a page of another site, according to the headers that browsers add. DNS
 /// rebinding makes a foreign page look same-origin, so without a password `Host` must be an IP address or `localhost`.
-fn is_of_another_site(headers: &HeaderMap, asks_for_password: bool) -> bool {
+fn is_cross_site(headers: &HeaderMap, asks_for_password: bool) -> bool {
     let text = |name| headers.get(name).map(|value| value.to_str().unwrap_or("?"));
     let host = text(header::HOST).unwrap_or_default();
     let name = host.rsplit_once(':').filter(|(_, port)| port.parse::<u16>().is_ok()).map_or(host, |(name, _)| name);

@@ -40,7 +40,7 @@ const RECEIPT: [HeaderName; 3] = [
 /// The query parameters of a request.
 #[derive(Debug, Default, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(super) struct Choices {
+pub(super) struct QueryOptions {
     r: Option<u8>,
     w: Option<u8>,
     pr: Option<u8>,
@@ -53,7 +53,7 @@ pub(super) struct Choices {
     ttl_ms: Option<u64>,
 }
 
-impl Choices {
+impl QueryOptions {
     /// Wraps the command in `DOT.WITH` if any of its options is set.
     pub(super) fn around(&self, command: Words) -> Words {
         let number = |name, n: Option<u32>| n.map(|n| [String::from(name), n.to_string()]);
@@ -95,14 +95,14 @@ impl Choices {
 }
 
 /// A request in progress, with its parameters and its receipt.
-struct Errand {
+struct KeyRequest {
     app: App,
-    choices: Choices,
+    choices: QueryOptions,
     receipt: HeaderMap,
 }
 
-impl Errand {
-    fn new(app: App, asked: Asked<Choices>) -> Result<Self, Problem> {
+impl KeyRequest {
+    fn new(app: App, asked: Asked<QueryOptions>) -> Result<Self, Problem> {
         Ok(Self { app, choices: chosen(asked)?, receipt: HeaderMap::new() })
     }
 
@@ -288,10 +288,10 @@ fn missing() -> Problem {
 pub(super) async fn read(
     State(app): State<App>,
     uri: Uri,
-    asked: Asked<Choices>,
+    asked: Asked<QueryOptions>,
     headers: HeaderMap,
 ) -> Result<Response, Problem> {
-    let mut errand = Errand::new(app, asked)?;
+    let mut errand = KeyRequest::new(app, asked)?;
     let response = errand.read(&uri, &headers).await;
     Ok(errand.answer(response))
 }
@@ -343,17 +343,17 @@ impl Seen {
 pub(super) async fn write(
     State(app): State<App>,
     uri: Uri,
-    asked: Asked<Choices>,
+    asked: Asked<QueryOptions>,
     headers: HeaderMap,
     body: Result<Bytes, BytesRejection>,
 ) -> Result<Response, Problem> {
-    let mut errand = Errand::new(app, asked)?;
+    let mut errand = KeyRequest::new(app, asked)?;
     let body = body.map_err(|why| problem(why.status(), "ERR", &why.body_text()))?;
     let response = errand.write(&uri, &headers, &body).await;
     Ok(errand.answer(response))
 }
 
-impl Choices {
+impl QueryOptions {
     /// Builds the Redis command for a write without a context.
     fn plain_write(&self, key: &[u8], value: &[u8], seen: &Seen) -> Words {
         let must_be_new = matches!(seen, Seen::Nothing);
@@ -390,10 +390,10 @@ fn written(reply: Reply) -> Result<Response, Problem> {
 pub(super) async fn remove(
     State(app): State<App>,
     uri: Uri,
-    asked: Asked<Choices>,
+    asked: Asked<QueryOptions>,
     headers: HeaderMap,
 ) -> Result<Response, Problem> {
-    let mut errand = Errand::new(app, asked)?;
+    let mut errand = KeyRequest::new(app, asked)?;
     let response = errand.remove(&uri, &headers).await;
     Ok(errand.answer(response))
 }

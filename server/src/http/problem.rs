@@ -41,10 +41,10 @@ pub(super) fn refused(text: &str) -> Problem {
     problem(status, code, message)
 }
 
-pub(super) async fn nothing_here() -> Problem {
+pub(super) async fn route_not_found() -> Problem {
     problem(StatusCode::NOT_FOUND, "ERR", "no such route: see /openapi.json")
 }
 
-pub(super) async fn other_method() -> Problem {
+pub(super) async fn method_not_supported() -> Problem {
     problem(StatusCode::METHOD_NOT_ALLOWED, "ERR", "method not allowed on this route: see /openapi.json")
 }

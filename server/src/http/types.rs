@@ -11,11 +11,11 @@ use serde_json::{Map, Value, json};
 use super::App;
 use super::commands::{Words, words};
 use super::json;
-use super::keys::{Asked, Choices, chosen, key_in};
+use super::keys::{Asked, QueryOptions, chosen, key_in};
 use super::problem::{Problem, bad_request, problem, refused};
 use crate::resp::Reply;
 
-pub(super) async fn read(State(app): State<App>, uri: Uri, asked: Asked<Choices>) -> Result<Response, Problem> {
+pub(super) async fn read(State(app): State<App>, uri: Uri, asked: Asked<QueryOptions>) -> Result<Response, Problem> {
     let choices = chosen(asked)?;
     choices.only_quorums()?;
     let key = key_in(&uri, "/types/");
@@ -158,7 +158,7 @@ fn body_of<T>(body: Body<T>) -> Result<T, Problem> {
 pub(super) async fn change(
     State(app): State<App>,
     uri: Uri,
-    asked: Asked<Choices>,
+    asked: Asked<QueryOptions>,
     body: Body<Change>,
 ) -> Result<Response, Problem> {
     let choices = chosen(asked)?;
@@ -187,7 +187,7 @@ pub(super) async fn change(
 /// Executes any command, given as an array of its name and arguments.
 pub(super) async fn command(
     State(app): State<App>,
-    asked: Asked<Choices>,
+    asked: Asked<QueryOptions>,
     body: Body<Vec<Value>>,
 ) -> Result<Response, Problem> {
     let choices = chosen(asked)?;

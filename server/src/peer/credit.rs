@@ -21,7 +21,7 @@ use crate::peer::frame::invalid;
 use crate::peer::lane::Lane;
 
 /// The receiver reports each time it has processed this fraction of the credit.
-const TOLD_IN_PARTS: usize = 8;
+const REPORT_PARTS: usize = 8;
 /// The overhead of a frame: an allocation or two, and a slot in a worker's inbox.
 pub(super) const FRAME_COSTS_BYTES: usize = 256;
 
@@ -40,7 +40,7 @@ impl Lane {
     }
 
     fn part_bytes(self) -> usize {
-        self.credit_bytes() / TOLD_IN_PARTS
+        self.credit_bytes() / REPORT_PARTS
     }
 }
 

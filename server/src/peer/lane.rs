@@ -178,7 +178,7 @@ impl LaneQueue {
         sequence: Sequence,
         counters: &Counters,
     ) -> std::io::Result<()> {
-        let (mut waiting, queued_bytes) = (Waitings::default(), Arc::clone(&self.queued_bytes));
+        let (mut waiting, queued_bytes) = (PendingFrames::default(), Arc::clone(&self.queued_bytes));
         let pumped = self.pump_from(&mut waiting, &mut stream, sequence, counters).await;
         queued_bytes.fetch_sub(waiting.bytes(), Ordering::Relaxed);
         pumped
@@ -186,7 +186,7 @@ impl LaneQueue {
 
     async fn pump_from(
         &mut self,
-        waiting: &mut Waitings,
+        waiting: &mut PendingFrames,
         stream: &mut (impl AsyncRead + AsyncWrite + Unpin),
         mut sequence: Sequence,
         counters: &Counters,
@@ -259,12 +259,12 @@ impl LaneQueue {
 
 /// Dequeued frames: those that wait for credit, and those that need none.
 #[derive(Default)]
-struct Waitings {
+struct PendingFrames {
     for_workers: VecDeque<Waiting>,
     others: VecDeque<Waiting>,
 }
 
-impl Waitings {
+impl PendingFrames {
     fn add(&mut self, frames: impl Iterator<Item = Waiting>) {
         for frame in frames {
             if frame.costs_credit { &mut self.for_workers } else { &mut self.others }.push_back(frame);

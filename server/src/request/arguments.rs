@@ -42,7 +42,7 @@ impl<'a> Arguments<'a> {
 
     /// Wraps the arguments of a decoded call.
     #[must_use]
-    pub(crate) fn travelled(list: &'a [&'a Bytes]) -> Self {
+    pub(crate) fn from_call(list: &'a [&'a Bytes]) -> Self {
         Self { source: Source::Travelled(list), from: 0, asker: None }
     }
 

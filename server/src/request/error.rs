@@ -123,11 +123,11 @@ pub(crate) fn first_refusal(answers: &[Answer], node: &Node) -> Option<Reply> {
     let refused =
         answers.iter().find(|answer| matches!(answer, Answer::Failed(_))).map(|answer| refusal(answer, node))?;
     let have_written = answers.iter().any(|answer| matches!(answer, Answer::Written(_)));
-    Some(if have_written { after_a_part(refused) } else { refused })
+    Some(if have_written { partly_executed(refused) } else { refused })
 }
 
 /// Rewords the error of a step that follows a completed one: it can no longer say that nothing was changed.
-pub(crate) fn after_a_part(refused: Reply) -> Reply {
+pub(crate) fn partly_executed(refused: Reply) -> Reply {
     match refused {
         Reply::Error(why) => Reply::error(why.replace("nothing was changed", "the command was partly executed")),
         other => other,

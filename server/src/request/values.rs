@@ -33,7 +33,7 @@ pub(crate) fn exists(keys: &Keys<'_, '_>, key: &[u8]) -> Result<bool, Refused> {
 
 /// Converts inclusive indexes into a range. Negative ones count from the end, and a range that ends before index 0 is
 /// empty.
-pub(crate) fn places_of(len: usize, from: i64, to: i64) -> std::ops::Range<usize> {
+pub(crate) fn index_range(len: usize, from: i64, to: i64) -> std::ops::Range<usize> {
     let len = len as i64;
     let place = |at: i64| if at < 0 { at.saturating_add(len) } else { at };
     let (from, to) = (place(from).max(0), place(to).min(len - 1));

@@ -41,7 +41,7 @@ const READ_BYTES: usize = 64 * 1024;
 /// A client's buffer size is reported each time it changes by this much.
 const COUNTED_BYTES: usize = 16 * 1024;
 /// The bytes of push messages written at once, before the connection reads again.
-const TOLD_BYTES: usize = 256 * 1024;
+const PUSH_BATCH_BYTES: usize = 256 * 1024;
 /// A long pipeline yields after this time. Otherwise it could delay other clients for seconds.
 const TURN_TIME: Duration = Duration::from_millis(1);
 /// A shorter wait is not deducted from a command's timeout.
@@ -251,13 +251,13 @@ impl Connection {
         }
     }
 
-    /// Moves a push message, and those queued behind it, to the outbox, up to `TOLD_BYTES`.
+    /// Moves a push message, and those queued behind it, to the outbox, up to `PUSH_BATCH_BYTES`.
     fn tell(&mut self, first: Delivery, messages: &mut Messages) {
         let mut next = Some(first);
         while let Some(message) = next {
             let shown = self.session.show(message);
             shown.iter().for_each(|message| self.outbox.push(self.session.protocol, message));
-            next = if self.outbox.ready_bytes() < TOLD_BYTES { messages.try_recv().ok() } else { None };
+            next = if self.outbox.ready_bytes() < PUSH_BATCH_BYTES { messages.try_recv().ok() } else { None };
         }
     }
 
@@ -302,7 +302,7 @@ impl Connection {
                     let arguments = Arguments::new(&self.scanner, &self.input[self.done..]);
                     if self.node.pause.holds().is_some_and(|held| dispatch::is_held_up(&arguments, &self.session, held))
                     {
-                        self.wait_until_clients_go_on();
+                        self.wait_for_unpause();
                         break;
                     }
                     let in_turn = dispatch::is_in_turn(&arguments);
@@ -330,7 +330,7 @@ impl Connection {
     }
 
     /// Waits for the pause to end. The input stays buffered and is scanned again then.
-    fn wait_until_clients_go_on(&self) {
+    fn wait_for_unpause(&self) {
         let node = Arc::clone(&self.node);
         let over = async move {
             node.pause.over().await;

@@ -192,7 +192,7 @@ async fn dial(address: SocketAddr, node: &Node, own: SocketAddr, lane: Lane) -> 
         stream.write_all(&out).await?;
         stream.flush().await?;
         let greeted = read_handshake(&mut stream).await;
-        let (reply, more) = greeted.map_err(|why| not_greeted(why, tls.is_some()))?;
+        let (reply, more) = greeted.map_err(|why| explain_handshake_error(why, tls.is_some()))?;
         Ok::<_, std::io::Error>((stream, reply, more))
     };
     let greeted = timeout(HANDSHAKE_TIMEOUT, greet).await.unwrap_or_else(|_| Err(ErrorKind::TimedOut.into()));
@@ -219,7 +219,7 @@ async fn dial(address: SocketAddr, node: &Node, own: SocketAddr, lane: Lane) -> 
 }
 
 /// Adds a hint to a failed handshake: a TLS node closes a plain connection without a reply.
-fn not_greeted(why: std::io::Error, by_tls: bool) -> std::io::Error {
+fn explain_handshake_error(why: std::io::Error, by_tls: bool) -> std::io::Error {
     match why.kind() {
         ErrorKind::ConnectionReset | ErrorKind::UnexpectedEof if !by_tls => std::io::Error::new(
             why.kind(),
@@ -255,7 +255,7 @@ pub(crate) async fn find(place: &Place, node: &Node, own: SocketAddr) -> Result<
 }
 
 /// Checks that a member is reachable at its advertised address. Otherwise this node would join and then hear nothing.
-async fn look_whether_it_is_reached(other: &Met, dialled: SocketAddr) -> Result<(), Error> {
+async fn check_reachable(other: &Met, dialled: SocketAddr) -> Result<(), Error> {
     let Some(place) = other.peer_address.filter(|place| *place != dialled) else { return Ok(()) };
     let why = cannot_reach(place).await;
     why.map_or(Ok(()), |why| Err(Error::OutOfReach { dialled, place, why }))
@@ -264,11 +264,11 @@ async fn look_whether_it_is_reached(other: &Met, dialled: SocketAddr) -> Result<
 /// Polls the old address of a node that has moved, until all members are reachable. Two nodes that swapped addresses
 /// would never dial each other, since each lists the other at its own address.
 pub(crate) async fn look_for_successor(before: SocketAddr, node: Arc<Node>, own: SocketAddr) {
-    let is_anybody_missing = || {
+    let has_unreachable_member = || {
         let view = node.view();
         view.members.current().any(|(other, _)| !view.alive.contains(other))
     };
-    while is_anybody_missing() {
+    while has_unreachable_member() {
         match dial(before, &node, own, Lane::Bulk).await {
             Ok((_, met)) if met.is_member => node.peers.connect(met.node, before, node.now_ms()),
             Err(Error::JoinsItself(_) | Error::IdInUse(..)) => return,
@@ -291,7 +291,7 @@ async fn find_once(place: &Place, node: &Node, own: SocketAddr) -> Result<(NodeI
                 return match are_one {
                     Some(are_one) if are_one != would_be_one => Err(Error::OtherSlots { address, are_one }),
                     Some(_) if !node.options.bring_keys => Err(Error::OwnKeys(address)),
-                    _ => look_whether_it_is_reached(&other, address).await.map(|()| (other.node, address)),
+                    _ => check_reachable(&other, address).await.map(|()| (other.node, address)),
                 };
             }
             Err(why) => last = why,

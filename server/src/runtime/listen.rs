@@ -35,12 +35,12 @@ const NOTE_ALIVE_MS: u64 = 100;
 const REACH_TIME: Duration = Duration::from_secs(1);
 /// The limit on pending handshakes; one more evicts the oldest. A real node sends its handshake at once, so hundreds of
 /// idle connections cannot keep it out.
-const STRANGERS: usize = 256;
+const MAX_PENDING_HANDSHAKES: usize = 256;
 const GUEST_TIME: Duration = Duration::from_secs(60);
 
 /// Accepts connections from other nodes.
 pub(crate) async fn accept(listener: TcpListener, node: Arc<Node>) {
-    let strangers = file_limit::for_others(STRANGERS);
+    let strangers = file_limit::for_others(MAX_PENDING_HANDSHAKES);
     let (mut doors, mut said_at) = (VecDeque::<Weak<Notify>>::with_capacity(strangers), None::<Instant>);
     loop {
         match listener.accept().await {

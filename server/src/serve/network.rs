@@ -29,7 +29,7 @@ const DENIED: &[u8] = b"-DENIED this node has no password, so it accepts local c
 const FULL: &[u8] = b"-ERR max number of clients reached\r\n";
 /// How many refused connections are kept open until they have read the error, and for how long. Closing a socket with
 /// unread input resets it, which discards the error.
-const LINGERING: usize = 64;
+const MAX_LINGERING: usize = 64;
 const LINGER_TIME: Duration = Duration::from_secs(1);
 
 /// The sockets and addresses that the first worker takes over.
@@ -128,7 +128,7 @@ async fn turn_away(mut stream: TcpStream, why: &[u8], lingering: Arc<Semaphore>)
 
 /// Assigns connections to the workers round-robin.
 async fn accept(listener: tokio::net::TcpListener, by_tls: bool, node: Arc<Node>) {
-    let (mut next, lingering) = (0, Arc::new(Semaphore::new(LINGERING)));
+    let (mut next, lingering) = (0, Arc::new(Semaphore::new(MAX_LINGERING)));
     let (files, wanted) = (file_limit::for_clients(), node.config.max_clients.get());
     if files < wanted && !by_tls {
         tracing::warn!(

@@ -145,7 +145,7 @@ fn recover(options: &ServeOptions, path: &Path, why: &str, plate: NodeMetadata) 
     // Save it first, so that the next attempt gets another incarnation whatever happens.
     NodeFile::write(&options.data, NodeMetadata { identity, members: plate.members.clone() })?;
     let is_set_aside = !engine::is_refilled(options.engine, &options.data);
-    let kept = partitions_to_mend(options.when_damaged, &plate, is_set_aside);
+    let kept = partitions_to_keep(options.when_damaged, &plate, is_set_aside);
     let is_any_kept = PartitionId::all().any(|partition| kept.contains(partition));
     if is_any_kept && !engine::is_there(options.engine, &options.data) {
         return Err(Error::DamagedData {
@@ -206,7 +206,7 @@ fn user_key(record: &[u8]) -> Option<String> {
 
 /// Returns the partitions whose readable records are kept. Records that an earlier start set aside may have been put
 /// back.
-fn partitions_to_mend(when: WhenDamaged, plate: &NodeMetadata, is_set_aside: bool) -> PartitionSet {
+fn partitions_to_keep(when: WhenDamaged, plate: &NodeMetadata, is_set_aside: bool) -> PartitionSet {
     let Some(members) = &plate.members else { return PartitionSet::all() };
     let me = plate.identity.node;
     let Some(own) = members.nodes.get(&me) else { return PartitionSet::all() };

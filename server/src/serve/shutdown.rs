@@ -44,7 +44,7 @@ impl Node {
 const LOOK_TIME: Duration = Duration::from_millis(5);
 
 /// How many times the peers are told that the node is leaving, while it answers their forwarded requests.
-const GOODBYES: u32 = 5;
+const LEAVE_NOTICES: u32 = 5;
 
 /// Stops serving clients and peers. Acknowledged writes may not be on disk yet.
 pub(crate) async fn run(node: &Arc<Node>) {
@@ -66,16 +66,16 @@ pub(crate) async fn run(node: &Arc<Node>) {
     }
     node.drain.stage.send_replace(Stage::Leaving);
     // Repeat it: a busy peer may miss a single notice.
-    for _ in 0..GOODBYES {
-        if say_goodbye(node) {
+    for _ in 0..LEAVE_NOTICES {
+        if announce_leaving(node) {
             return;
         }
-        tokio::time::sleep(Duration::from_millis(LAST_WORDS_MS / 2) / GOODBYES).await;
+        tokio::time::sleep(Duration::from_millis(LAST_WORDS_MS / 2) / LEAVE_NOTICES).await;
     }
 }
 
 /// Tells the peers that this node no longer hears them. Returns whether it is alone.
-fn say_goodbye(node: &Arc<Node>) -> bool {
+fn announce_leaving(node: &Arc<Node>) -> bool {
     let mut is_alone = true;
     node.with_cluster(|cluster, _, out| {
         let members = &cluster.view().members;

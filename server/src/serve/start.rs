@@ -59,7 +59,7 @@ use crate::telemetry::stats::Stats;
 /// The distance of the peer port from the client port.
 const PEER_PORT_OFFSET: u16 = 10_000;
 /// The listen backlog of each port. The system has its own limit.
-const WAITING_CONNECTIONS: i32 = 1_024;
+const LISTEN_BACKLOG: i32 = 1_024;
 /// A node warns at start-up if its disk has less free space.
 const LITTLE_ROOM_BYTES: u64 = 512 * 1024 * 1024;
 
@@ -108,7 +108,7 @@ impl Node {
         let Opened { identity, members, decisions, disk, has_keys, node_file, is_refilled } = open(&options, &inboxes)?;
         for door in [&clients, &peers].into_iter().chain(&pages).chain(&secret).chain(&secret_pages) {
             let at = address(door)?;
-            SockRef::from(door).listen(WAITING_CONNECTIONS).map_err(|why| Error::Listen(at, why))?;
+            SockRef::from(door).listen(LISTEN_BACKLOG).map_err(|why| Error::Listen(at, why))?;
         }
         if let Some(free_bytes) = options.free_bytes().filter(|free| *free < LITTLE_ROOM_BYTES) {
             let data = options.data.display();

@@ -94,7 +94,7 @@ pub enum EngineError {
 }
 
 /// Returns whether an error is unrelated to the file's contents, such as a denied permission or too many open files.
-fn is_of_the_system(why: &std::io::Error) -> bool {
+fn is_system_error(why: &std::io::Error) -> bool {
     use std::io::ErrorKind::{InvalidData, NotFound, UnexpectedEof};
     !matches!(why.kind(), InvalidData | NotFound | UnexpectedEof) && !unreadable::is_unreadable(why)
 }

@@ -19,7 +19,7 @@ use crate::tools::tls::Trust;
 /// The default timeout for one reply.
 const PATIENCE: Duration = Duration::from_secs(60);
 /// The maximum size of a reply.
-const ANSWER_BYTES: usize = 512 * 1024 * 1024;
+const MAX_TOOL_REPLY_BYTES: usize = 512 * 1024 * 1024;
 
 /// A command and its arguments.
 pub(super) type Words = Vec<Vec<u8>>;
@@ -149,7 +149,7 @@ impl Address {
 }
 
 /// Returns whether the address belongs to this machine.
-pub(super) fn is_of_this_machine(address: &Address) -> bool {
+pub(super) fn is_local_address(address: &Address) -> bool {
     let mut places = address.place().to_socket_addrs().into_iter().flatten();
     // Only an address of this machine can be bound here.
     places.any(|place| place.ip().is_loopback() || std::net::UdpSocket::bind((place.ip(), 0)).is_ok())
@@ -203,7 +203,7 @@ pub(super) struct Client {
     unread: Vec<u8>,
     address: String,
     /// Whether to retry after transient errors. Only safe for idempotent commands.
-    is_patient: bool,
+    retries_transient: bool,
 }
 
 /// The number of attempts on transient errors, and the first delay, which doubles after each attempt.
@@ -211,7 +211,7 @@ pub(super) const TRIES: u32 = 7;
 pub(super) const TRY_AGAIN_TIME: Duration = Duration::from_millis(100);
 
 /// Returns whether the reply is a transient error.
-pub(super) fn is_for_the_moment(answer: &OwnedFrame) -> bool {
+pub(super) fn is_transient_error(answer: &OwnedFrame) -> bool {
     let codes = ["NOQUORUM ", "BUSY ", "TRYAGAIN ", "LOADING "];
     matches!(answer, OwnedFrame::Error(why) if codes.iter().any(|code| why.starts_with(code)))
 }
@@ -242,7 +242,7 @@ impl Client {
             }
             None => Box::new(stream),
         };
-        let mut client = Self { stream, unread: Vec::new(), address: address.to_string(), is_patient: false };
+        let mut client = Self { stream, unread: Vec::new(), address: address.to_string(), retries_transient: false };
         if let Some(login) = address.login() {
             client.call(&login)?;
         }
@@ -269,8 +269,8 @@ impl Client {
     }
 
     /// Enables retries after transient errors. The caller must send only reads from then on.
-    pub(super) fn be_patient(&mut self) {
-        self.is_patient = true;
+    pub(super) fn enable_retries(&mut self) {
+        self.retries_transient = true;
     }
 
     /// Pipelines the commands and returns their replies. Fails if any reply is an error.
@@ -288,7 +288,7 @@ impl Client {
         let mut answers = self.ask_once(commands)?;
         let mut pause = TRY_AGAIN_TIME;
         for _ in 1..TRIES {
-            if !self.is_patient || !answers.iter().any(is_for_the_moment) {
+            if !self.retries_transient || !answers.iter().any(is_transient_error) {
                 break;
             }
             std::thread::sleep(pause);
@@ -356,10 +356,10 @@ impl Client {
     }
 
     /// Sends one idempotent command, retrying after transient errors.
-    pub(super) fn call_again(&mut self, command: &Words) -> Result<OwnedFrame, Error> {
-        let was_patient = std::mem::replace(&mut self.is_patient, true);
+    pub(super) fn call_with_retries(&mut self, command: &Words) -> Result<OwnedFrame, Error> {
+        let was_patient = std::mem::replace(&mut self.retries_transient, true);
         let answer = self.call(command);
-        self.is_patient = was_patient;
+        self.retries_transient = was_patient;
         answer
     }
 
@@ -370,7 +370,7 @@ impl Client {
                     self.unread.drain(..used);
                     return Ok(frame);
                 }
-                Ok(None) if self.unread.len() < ANSWER_BYTES => {}
+                Ok(None) if self.unread.len() < MAX_TOOL_REPLY_BYTES => {}
                 Ok(None) => return Err(self.refused(command, "a reply that is too long")),
                 Err(why) => return Err(self.refused(command, &format!("invalid RESP ({why})"))),
             }

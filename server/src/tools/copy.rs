@@ -47,15 +47,16 @@ pub(super) fn key_of(command: &Words) -> &[u8] {
 #[derive(Default)]
 pub(super) struct Outcome {
     pub(super) copied: u64,
-    pub(super) there_already: u64,
+    pub(super) skipped_existing: u64,
     pub(super) losses: Losses,
 }
 
 impl Outcome {
     pub(super) fn tell(&self, what: &str) {
         let mut said = format!("{} keys {what}", self.copied);
-        if self.there_already > 0 {
-            said += &format!("; {} already existed and were skipped (--replace overwrites them)", self.there_already);
+        if self.skipped_existing > 0 {
+            said +=
+                &format!("; {} already existed and were skipped (--replace overwrites them)", self.skipped_existing);
         }
         // Standard output may be closed.
         let _ = writeln!(std::io::stdout(), "{said}");

@@ -18,11 +18,11 @@ const CLOCK_WARN_MS: f64 = 500.0;
 /// The clock offset that fails the check.
 const CLOCK_FAIL_MS: f64 = 10_000.0;
 /// The number of `TIME` samples per member.
-const CLOCK_LOOKS: usize = 5;
+const CLOCK_SAMPLES: usize = 5;
 /// A member that takes this long to reply counts as unreachable.
 const PATIENCE: Duration = Duration::from_secs(10);
 /// The delay before replication lag is sampled again, as missing events may just be in flight.
-const SECOND_LOOK: Duration = Duration::from_secs(1);
+const RESAMPLE_DELAY: Duration = Duration::from_secs(1);
 
 /// The flags of `dotted doctor`.
 #[derive(Args, Clone, Debug)]
@@ -106,7 +106,7 @@ pub fn doctor(options: &DoctorOptions) -> Result<(), Error> {
     for seen in &seen {
         check_listeners(seen, &mut findings);
         check_damage(seen, &mut findings);
-        check_promises(seen, &mut findings);
+        check_ack_durability(seen, &mut findings);
     }
     let away: Vec<&str> =
         seen.iter().filter(|seen| !machine::check(seen, &mut findings)).map(|seen| seen.name.as_str()).collect();
@@ -191,7 +191,7 @@ fn ask(name: &str, address: &Address) -> Result<Seen, Error> {
     let now = || SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs_f64() * 1_000.0;
     let (mut answered_ms, mut ahead_ms) = (f64::INFINITY, 0.0);
     // The sample with the shortest round trip gives the best estimate of the offset.
-    for _ in 0..CLOCK_LOOKS {
+    for _ in 0..CLOCK_SAMPLES {
         let before_ms = now();
         let time = client.call(&words([&b"TIME"[..]]))?;
         let took_ms = now() - before_ms;
@@ -292,7 +292,7 @@ fn check_entropy(seen: &[Seen], findings: &mut Findings) {
     if lacking.is_empty() {
         return findings.ok("no member is missing events");
     }
-    std::thread::sleep(SECOND_LOOK);
+    std::thread::sleep(RESAMPLE_DELAY);
     let mut stuck = Vec::new();
     for before in lacking {
         let later = ask(&before.name, &before.address).map_or(i64::MAX, |later| later.lacks());
@@ -376,7 +376,7 @@ fn check_damage(seen: &Seen, findings: &mut Findings) {
 }
 
 /// Checks the durability of the member's acknowledged writes.
-fn check_promises(seen: &Seen, findings: &mut Findings) {
+fn check_ack_durability(seen: &Seen, findings: &mut Findings) {
     let name = &seen.name;
     match seen.info("durability") {
         "always" => findings.ok(format!("{name} acknowledges writes once they are on disk")),

@@ -18,9 +18,9 @@ use crate::tools::progress::bar;
 /// The programs that read such files.
 const READERS: [&str; 2] = ["redis-server", "valkey-server"];
 /// A watchdog script. Its input closes when this process exits; it then kills the server and removes its directory.
-const KEEPER: &str = r#"trap '' INT HUP TERM; read -r _; kill -9 "$0"; rm -rf "$1""#;
+const WATCHDOG: &str = r#"trap '' INT HUP TERM; read -r _; kill -9 "$0"; rm -rf "$1""#;
 /// Commands disabled in the server, because an untrusted AOF could contain them.
-const BARRED: [&str; 5] = ["MODULE", "CONFIG", "DEBUG", "REPLICAOF", "SLAVEOF"];
+const DISABLED_COMMANDS: [&str; 5] = ["MODULE", "CONFIG", "DEBUG", "REPLICAOF", "SLAVEOF"];
 /// The interval for polling whether loading has finished.
 const ASK_TIME: Duration = Duration::from_millis(50);
 /// The number of log lines quoted when loading fails.
@@ -68,9 +68,9 @@ pub(super) fn load(path: &Path, database: u32) -> Result<Loaded, Error> {
         || refused("importing a file needs redis-server or valkey-server, and neither is installed".to_owned());
     let mut loaded = Loaded { address, reader: started.ok_or_else(missing)?.map_err(failed)?, keeper: None, folder };
     let mut keeper = Command::new("sh");
-    keeper.args(["-c", KEEPER, &loaded.reader.id().to_string()]).arg(loaded.folder.path());
+    keeper.args(["-c", WATCHDOG, &loaded.reader.id().to_string()]).arg(loaded.folder.path());
     loaded.keeper = keeper.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::null()).spawn().ok();
-    let barred = BARRED.map(|command| format!("rename-command {command} \"\"\n")).concat();
+    let barred = DISABLED_COMMANDS.map(|command| format!("rename-command {command} \"\"\n")).concat();
     // Use standard input, as other users could read the password on the command line.
     if let Some(mut settings) = loaded.reader.stdin.take() {
         writeln!(settings, "bind 127.0.0.1\nport {port}\nrequirepass {password}\nsave \"\"\n{barred}{files}")

@@ -217,7 +217,10 @@ fn nothing_of_the_node_is_done_by_way_of_keys() {
     {
         let map = format!("return {{'said', redis.pcall({call}).err}}");
         let said = reader.call(&["DOT.MAPREDUCE", &map, "return ARGV[1]"]);
-        assert!(said.contains("not allowed from script") || said.contains("cannot call commands that have no key"), "{said}");
+        assert!(
+            said.contains("not allowed from script") || said.contains("cannot call commands that have no key"),
+            "{said}"
+        );
         let run = format!("return redis.pcall({call}).err or 'done'");
         let said = reader.call(&["EVAL", &run, "1", "k"]);
         assert!(call.contains("PUBLISH") || !said.contains("done"), "{said}");

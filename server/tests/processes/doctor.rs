@@ -72,7 +72,8 @@ fn what_endangers_data_or_lets_strangers_in_is_said() {
     let shown = String::from_utf8_lossy(&output.stdout).into_owned();
     assert!(!output.status.success(), "{shown}");
     assert!(
-        lines(&shown, "FAIL")[0].contains("accepts commands from any host (--unprotected, no password): set --requirepass"),
+        lines(&shown, "FAIL")[0]
+            .contains("accepts commands from any host (--unprotected, no password): set --requirepass"),
         "{shown}"
     );
     for expected in [

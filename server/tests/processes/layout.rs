@@ -142,7 +142,8 @@ fn two_layouts_committed_at_once_are_both_honoured_until_one_more_is_committed()
     commit(&mut other);
     assert_eq!(one.run("DOT.FAULT HEAL"), "OK");
     for client in [&mut one, &mut other] {
-        let shown = client.until("DOT.LAYOUT SHOW", |shown| shown.contains("several layouts were committed concurrently"));
+        let shown =
+            client.until("DOT.LAYOUT SHOW", |shown| shown.contains("several layouts were committed concurrently"));
         assert_eq!(shown.lines().filter(|line| *line == "commit").count(), 2, "{shown}");
     }
     for n in 0..50 {

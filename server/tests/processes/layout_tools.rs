@@ -113,10 +113,7 @@ fn a_member_joins_leaves_and_is_removed() {
     assert_eq!(row(&said(&run(&["layout", "show"], &b)), "d")[4..], ["1024", "1024", "0", "0"]);
 
     let left = said(&run(&["leave", "d", "--yes"], &b));
-    assert!(
-        left.contains("d holds no partitions and can be stopped; then: dotted layout stage d --remove"),
-        "{left}"
-    );
+    assert!(left.contains("d holds no partitions and can be stopped; then: dotted layout stage d --remove"), "{left}");
     assert_eq!(row(&said(&run(&["layout", "show"], &b)), "d"), ["d", "yes", "0", "0", "0", "0"]);
     d.terminate();
     assert!(d.wait().success());

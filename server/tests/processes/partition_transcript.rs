@@ -1,4 +1,4 @@
-//! The tour of the docs (TOUR.md), on three real processes over real TCP: writes on both sides of a cut, siblings,
+//! The netsplit of docs/quick-start.md, on three real processes over real TCP: writes on both sides of a cut, siblings,
 //! the merge, and nothing left of a key that was removed.
 
 use std::io::{BufRead as _, BufReader};

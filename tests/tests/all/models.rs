@@ -3,7 +3,7 @@
 //! The simulator runs the code and draws some executions by lot; a model is a page of rules beside the code, with the
 //! same names, of which every execution is looked at. With every guard in place the whole space is explored and no
 //! property is violated; with one taken out the checker finds the counterexample. What a model leaves out stands in its
-//! header. (Lamport, *Specifying Systems*, 2002; `stateright` explores; the design's table of what must never happen.)
+//! header. (Lamport, *Specifying Systems*, 2002; `stateright` explores.)
 
 mod moves;
 mod removals;

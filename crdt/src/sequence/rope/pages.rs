@@ -143,7 +143,7 @@ impl<N: Default> Pages<N> {
     }
 
     /// Adds a node and returns its number.
-    pub(super) fn allot(&mut self, node: N) -> u32 {
+    pub(super) fn allocate_node(&mut self, node: N) -> u32 {
         match self {
             Pages::All { nodes, free } => {
                 let number = free.pop().unwrap_or(nodes.len() as u32);
@@ -180,7 +180,7 @@ impl<N: Default> Pages<N> {
     }
 
     /// Returns whether any node is recorded as missing.
-    pub(super) fn is_short(&self) -> bool {
+    pub(super) fn has_missing_nodes(&self) -> bool {
         match self {
             Pages::All { .. } => false,
             Pages::Part(part) => !part.missing.lock().unwrap_or_else(PoisonError::into_inner).is_empty(),
@@ -196,7 +196,7 @@ impl<N: Default> Pages<N> {
     }
 
     /// Records as missing the given nodes that are not loaded.
-    pub(super) fn foresee(&self, numbers: impl Iterator<Item = u32>) {
+    pub(super) fn request_nodes(&self, numbers: impl Iterator<Item = u32>) {
         if let Pages::Part(part) = self {
             numbers.for_each(|number| {
                 part.look(number);

@@ -20,7 +20,7 @@ use crate::sequence::seq::span::{Id, Span};
 use crate::{ItemBytes, StoreBytes, StoreReader, StoreWriter, Visit, Wanted};
 
 const ALIVE: u8 = 1;
-const GOES_ON: u8 = 2;
+const CONTINUES: u8 = 2;
 
 impl<A: ActorBytes, T: ItemBytes + Clone + PartialEq> StoreBytes for Seq<A, T> {
     const HAS_TREES: bool = true;
@@ -80,7 +80,7 @@ impl<A: ActorBytes, T: ItemBytes + Clone + PartialEq> StoreBytes for Seq<A, T> {
 impl<A: ActorBytes, T: ItemBytes + Clone + PartialEq> Seq<A, T> {
     fn write_run(&self, before: Option<&Span<T>>, run: &[&Span<T>], to: &mut StoreWriter<A>) {
         let first = run[0];
-        let goes_on = before.is_some_and(|before| {
+        let is_continuation = before.is_some_and(|before| {
             first.id == before.id.plus(before.len) && first.left == Some(before.last()) && first.right == before.right
         });
         let kind = |anchor: Option<Id>| match anchor {
@@ -88,14 +88,14 @@ impl<A: ActorBytes, T: ItemBytes + Clone + PartialEq> Seq<A, T> {
             Some(id) if id.actor == first.id.actor => 1,
             Some(_) => 2,
         };
-        let anchors = if goes_on { 0 } else { kind(first.left) << 2 | kind(first.right) << 4 };
-        let flags = if goes_on { GOES_ON } else { 0 } | if first.is_live() { ALIVE } else { 0 };
+        let anchors = if is_continuation { 0 } else { kind(first.left) << 2 | kind(first.right) << 4 };
+        let flags = if is_continuation { CONTINUES } else { 0 } | if first.is_live() { ALIVE } else { 0 };
         to.byte(flags | anchors);
-        if !goes_on {
+        if !is_continuation {
             to.varint(first.id.counter - before.map_or(0, |before| before.last().counter) - 1);
         }
         to.varint(run.iter().map(|span| span.len as u64).sum());
-        for anchor in [first.left, first.right].into_iter().filter(|_| !goes_on).flatten() {
+        for anchor in [first.left, first.right].into_iter().filter(|_| !is_continuation).flatten() {
             if anchor.actor == first.id.actor {
                 to.signed(first.id.counter.wrapping_sub(anchor.counter) as i64);
             } else {
@@ -109,8 +109,8 @@ impl<A: ActorBytes, T: ItemBytes + Clone + PartialEq> Seq<A, T> {
     /// Reads a run that comes after the element `end` of the same actor (counter 0: none).
     fn read_run(&mut self, end: &Span<T>, from: &mut StoreReader<'_, A>) -> Result<Span<T>, DecodeError> {
         let flags = from.byte()?;
-        let goes_on = flags & GOES_ON > 0;
-        let gap = if goes_on { 0 } else { from.varint()? };
+        let is_continuation = flags & CONTINUES > 0;
+        let gap = if is_continuation { 0 } else { from.varint()? };
         let first = end.id.counter.saturating_add(gap).saturating_add(1);
         let len = from.varint()?;
         if len == 0 || first.saturating_add(len - 1) > MAX_COUNTER {
@@ -120,7 +120,7 @@ impl<A: ActorBytes, T: ItemBytes + Clone + PartialEq> Seq<A, T> {
         if !from.has_seen(self.order.names.name(id.actor), first, first + (len - 1)) {
             return Err(from.refuse(Reason::NotSeen));
         }
-        let (left, right) = match goes_on {
+        let (left, right) = match is_continuation {
             true => (Some(end.id), end.right),
             false => (self.read_anchor(flags >> 2, id, from)?, self.read_anchor(flags >> 4, id, from)?),
         };

@@ -61,11 +61,11 @@ pub(crate) enum Draft {
     #[default]
     Clean,
     One(Step),
-    Many(Picture),
+    Many(Overlay),
 }
 
 #[derive(Clone, Debug)]
-pub(crate) struct Picture {
+pub(crate) struct Overlay {
     pieces: Vec<Piece>,
     /// The successors that this edit has changed. The key `None` is the start of the sequence.
     successors: BTreeMap<Option<Id>, Option<Id>>,
@@ -77,34 +77,34 @@ impl Draft {
         match self {
             Draft::Clean => before,
             Draft::One(step) => before + step.inserted_len() - step.replaces.len(),
-            Draft::Many(picture) => picture.pieces.iter().map(Piece::len).sum(),
+            Draft::Many(overlay) => overlay.pieces.iter().map(Piece::len).sum(),
         }
     }
 
     /// Returns the view, if the edit has made a step.
-    pub(crate) fn picture(&mut self, before: usize) -> Option<&Picture> {
+    pub(crate) fn overlay(&mut self, before: usize) -> Option<&Overlay> {
         if let Draft::One(step) = self {
-            let mut picture = Picture { pieces: vec![Piece::Before(0..before)], successors: BTreeMap::new() };
-            picture.record(step.clone());
-            *self = Draft::Many(picture);
+            let mut overlay = Overlay { pieces: vec![Piece::Before(0..before)], successors: BTreeMap::new() };
+            overlay.record(step.clone());
+            *self = Draft::Many(overlay);
         }
         match self {
-            Draft::Many(picture) => Some(picture),
+            Draft::Many(overlay) => Some(overlay),
             _ => None,
         }
     }
 
     /// Records a step. `before` is the number of visible elements at the start of the edit.
     pub(crate) fn record(&mut self, before: usize, step: Step) {
-        self.picture(before);
+        self.overlay(before);
         match self {
-            Draft::Many(picture) => picture.record(step),
+            Draft::Many(overlay) => overlay.record(step),
             _ => *self = Draft::One(step),
         }
     }
 }
 
-impl Picture {
+impl Overlay {
     /// The pieces of a range. O(pieces).
     pub(crate) fn range(&self, range: Range<usize>) -> Vec<Piece> {
         let (mut found, mut start) = (Vec::new(), 0);

@@ -126,28 +126,28 @@ impl<A: Actor, T: Clone + PartialEq> Ordered<A, T> {
     }
 
     /// Returns whether an operation has needed a node that is not loaded, which makes its result invalid.
-    pub(crate) fn is_short(&self) -> bool {
-        self.placed.is_short() || self.starts.is_short()
+    pub(crate) fn has_missing_nodes(&self) -> bool {
+        self.placed.has_missing_nodes() || self.starts.has_missing_nodes()
     }
 
     /// Requests all nodes that merging a span may need, so that the missing ones are loaded in one pass.
-    pub(crate) fn foresee(&self, span: &Span<T>) {
+    pub(crate) fn request_nodes(&self, span: &Span<T>) {
         let anchors = [span.left, span.right].into_iter().flatten().map(|id| (id, id));
         for (first, last) in anchors.chain([(span.id, span.last())]) {
-            self.starts.foresee_between(|start| start.id < first, |start| start.id > last);
+            self.starts.request_between(|start| start.id < first, |start| start.id > last);
             let after = self.starts.search(|start| start.id <= first);
             let from = self.starts.before(after).or(after);
             for start in self.starts.iter_from(from).take_while(|start| start.id <= last) {
                 // It may be put before what comes next, which may be in the next leaf.
-                let next = self.placed.foresee_change(start.leaf);
-                next.map(|leaf| self.placed.foresee_change(leaf));
+                let next = self.placed.request_for_change(start.leaf);
+                next.map(|leaf| self.placed.request_for_change(leaf));
                 for moved in next.into_iter().chain([start.leaf]).flat_map(|leaf| self.placed.items(leaf)) {
                     if let Some(place) = self.starts.search(|start| start.id < moved.id) {
-                        self.starts.foresee_change(place.leaf);
+                        self.starts.request_for_change(place.leaf);
                     }
                 }
             }
-            from.map(|place| self.starts.foresee_change(place.leaf));
+            from.map(|place| self.starts.request_for_change(place.leaf));
         }
     }
 
@@ -244,7 +244,7 @@ impl<A: Actor, T: Clone + PartialEq> Ordered<A, T> {
                 }
                 continue;
             }
-            if self.is_short() {
+            if self.has_missing_nodes() {
                 return; // it may be known
             }
             let unknown = self.next_known(part.id).map_or(part.len as u64, |next| next - part.id.counter);

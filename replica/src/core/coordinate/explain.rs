@@ -26,8 +26,8 @@ impl Core {
         let mut order: Vec<(NodeId, Part)> = view.replicas(partition).all().map(|node| (node, Part::Owner)).collect();
         // Add the current stand-ins, and earlier ones that still hold data.
         let slot = self.partitions[usize::from(partition.number())].as_ref();
-        let visitors = slot.into_iter().flat_map(|slot| slot.visitors());
-        for node in view.stand_ins(partition).into_iter().chain(visitors).chain([self.me.node]) {
+        let stand_ins_with_data = slot.into_iter().flat_map(|slot| slot.stand_ins_with_data());
+        for node in view.stand_ins(partition).into_iter().chain(stand_ins_with_data).chain([self.me.node]) {
             if !order.iter().any(|(known, _)| *known == node) {
                 order.push((node, Part::StandIn));
             }

@@ -200,7 +200,7 @@ impl Core {
             if let Some(pending) = self.pending.get(&ticket)
                 && let Awaited::Read(reading) = &pending.what
             {
-                let has_answered = |node: &NodeId| pending.receipt.contains(*node) || pending.barren.contains(node);
+                let has_answered = |node: &NodeId| pending.receipt.contains(*node) || pending.declined.contains(node);
                 self.hedges.count.hedged += 1;
                 self.hedges.late.extend(reading.asked.iter().copied().filter(|node| !has_answered(node)));
             }

@@ -80,7 +80,7 @@ impl Core {
         };
         let (to, partition) = (*to, *partition);
         // The read must not see a later write either.
-        let is_last = self.last_write_passed_on[usize::from(partition.number())] < ticket;
+        let is_last = self.last_write_forwarded[usize::from(partition.number())] < ticket;
         let may =
             is_last && self.may_read_in_place(partition) && !self.is_behind(request) && !self.awaits_write(partition);
         self.hedges.note_late(to);

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use crdt::rules::number;
 
 use crate::context::Context;
-use crate::core::coordinate::session::Bringing;
+use crate::core::coordinate::session::WriteBack;
 use crate::core::coordinate::{Awaited, Pending, Share, Task};
 use crate::core::durability::Until;
 use crate::core::{Core, Now, Step};
@@ -147,7 +147,7 @@ impl Core {
         if counts {
             self.took_part(step, me, ticket, AckLevel::Memory);
         } else if let Some(pending) = self.pending.get_mut(&ticket) {
-            pending.barren.push(me);
+            pending.declined.push(me);
             self.settle_one(step, ticket);
         }
         Ok(())
@@ -186,7 +186,7 @@ impl Core {
     ) {
         let Some(pending) = self.pending.get_mut(&ticket) else { return };
         let Awaited::Read(reading) = &mut pending.what else { return };
-        if pending.receipt.contains(from) || pending.barren.contains(&from) {
+        if pending.receipt.contains(from) || pending.declined.contains(&from) {
             return;
         }
         let Reading { key, read, own_digest, differing, view, clock: own_clock, minted, is_ahead, .. } = &mut **reading;
@@ -239,7 +239,7 @@ impl Core {
     /// Answers a read with the merged state. If nodes differed, exchanges clocks with them, so that each pulls its
     /// missing events without waiting for the next round (read repair).
     pub(super) fn finish_read(&mut self, step: &mut Step<'_>, pending: Pending) {
-        let Pending { origin, deadline_ms, partition, need, receipt, barren, what, .. } = pending;
+        let Pending { origin, deadline_ms, partition, need, receipt, declined, what, .. } = pending;
         let Awaited::Read(reading) = what else { return };
         let Reading { read, found, own_digest, differing, view, started_ms, asked, .. } = *reading;
         if !asked.is_empty() {
@@ -284,7 +284,7 @@ impl Core {
         }
         // The session has now seen the other nodes' clocks too.
         let seen = found.seen.as_ref().map(|_| Box::new(known.clone()));
-        let said = self.said_of(step, partition, &read, &view, has_all);
+        let said = self.reply_from_merged(step, partition, &read, &view, has_all);
         // A few cells do not determine the key's type. If the merge did not change them, the local record does.
         let keeps_summary = matches!(read, Read::Cells(_)) && own_digest == view.digest();
         let merged = view.found(step.now.wall_ms);
@@ -297,7 +297,7 @@ impl Core {
             Err(failure) => return step.out.push(origin.fail(failure)),
         };
         if need.write_back {
-            return self.bring(step, Bringing { origin, deadline_ms, need, partition, found, known, barren });
+            return self.bring(step, WriteBack { origin, deadline_ms, need, partition, found, known, declined });
         }
         let answer = Answer::Found(Found { receipt, ..found });
         self.release(step, Until::Promised(self.batch_of(partition)), origin.answer(answer));
@@ -311,7 +311,7 @@ impl Core {
 
     /// Runs the read's procedure on the merged state. If that state is not stored here, as on a stand-in, it is applied
     /// temporarily and rolled back.
-    fn said_of(
+    fn reply_from_merged(
         &mut self,
         step: &mut Step<'_>,
         partition: PartitionId,

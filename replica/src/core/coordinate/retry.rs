@@ -47,8 +47,8 @@ impl Core {
     }
 
     /// Records that a forwarded write was executed.
-    pub(super) fn note_carried_out(&mut self, partition: PartitionId, ticket: Ticket) {
-        let last = &mut self.last_write_carried_out[usize::from(partition.number())];
+    pub(super) fn note_executed(&mut self, partition: PartitionId, ticket: Ticket) {
+        let last = &mut self.last_write_executed[usize::from(partition.number())];
         *last = ticket.max(*last);
     }
 
@@ -62,7 +62,7 @@ impl Core {
         let Pending { origin, deadline_ms, partition, .. } = pending;
         if let Awaited::Forwarded { write, .. } = &mut pending.what {
             // Answers can arrive out of order, and a retry could undo a later write.
-            write.take_if(|_| ticket < self.last_write_carried_out[usize::from(partition.number())]);
+            write.take_if(|_| ticket < self.last_write_executed[usize::from(partition.number())]);
         }
         match pending.what {
             Awaited::Forwarded { read: Some(request), .. } | Awaited::Forwarded { write: Some(request), .. } => {

@@ -159,7 +159,7 @@ impl Core {
         let task = Task { origin, partition, need, timeout_ms, keeps_session, tells, shared, placement };
         let ticket = self.ticket();
         if !is_read {
-            self.last_write_passed_on[usize::from(partition.number())] = ticket;
+            self.last_write_forwarded[usize::from(partition.number())] = ticket;
         }
         let own = self.own_digest(step, &request);
         // What comes back is about as large.
@@ -190,7 +190,7 @@ impl Core {
     pub(in crate::core) fn on_forwarded(&mut self, step: &mut Step<'_>, by: NodeId, ticket: Ticket, answer: Answer) {
         let Some(pending) = self.pending.remove(&ticket) else { return };
         if matches!(answer, Answer::Written(_)) {
-            self.note_carried_out(pending.partition, ticket);
+            self.note_executed(pending.partition, ticket);
         }
         let next = match &pending.what {
             Awaited::Forwarded { to, read: Some(_), .. } if matches!(answer, Answer::Failed(Failure::NotAnOwner)) => {

@@ -26,7 +26,7 @@ pub(in crate::core) struct Parked {
 
 /// A write-back read, which is answered once a quorum has what it found.
 #[derive(Debug)]
-pub(in crate::core) struct Bringing {
+pub(in crate::core) struct WriteBack {
     pub(super) origin: Origin,
     pub(super) deadline_ms: u64,
     pub(super) need: Need,
@@ -34,7 +34,7 @@ pub(in crate::core) struct Bringing {
     pub(super) found: Found,
     /// The union of the clocks of the nodes that answered.
     pub(super) known: Context,
-    pub(super) barren: Vec<NodeId>,
+    pub(super) declined: Vec<NodeId>,
 }
 
 impl Core {
@@ -73,10 +73,10 @@ impl Core {
     }
 
     /// Answers a write-back read once a quorum has what it found.
-    pub(super) fn bring(&mut self, step: &mut Step<'_>, bringing: Bringing) {
+    pub(super) fn bring(&mut self, step: &mut Step<'_>, bringing: WriteBack) {
         let partition = bringing.partition;
         self.bringing.entry(partition).or_default().push(bringing);
-        self.settle_brought(step, partition);
+        self.settle_write_backs(step, partition);
     }
 
     fn ask_for_more(&mut self, step: &mut Step<'_>, partition: PartitionId) {
@@ -94,7 +94,7 @@ impl Core {
     /// Resumes the partition's waiting requests that can proceed now.
     pub(in crate::core) fn resume(&mut self, step: &mut Step<'_>, partition: PartitionId) {
         if !self.bringing.is_empty() {
-            self.settle_brought(step, partition);
+            self.settle_write_backs(step, partition);
         }
         if self.parked.is_empty() {
             return;
@@ -143,7 +143,7 @@ impl Core {
         }
     }
 
-    fn settle_brought(&mut self, step: &mut Step<'_>, partition: PartitionId) {
+    fn settle_write_backs(&mut self, step: &mut Step<'_>, partition: PartitionId) {
         let Some(view) = self.view.clone() else { return };
         let candidates = self.candidates(partition);
         for bringing in self.bringing.remove(&partition).unwrap_or_default() {
@@ -161,7 +161,7 @@ impl Core {
             candidates.iter().filter(|node| knows(node)).for_each(|node| receipt.note(holder(node)));
             // A stand-in does not pull.
             possible.retain(|node| {
-                knows(node) || (self.part_of(*node, partition) == Part::Owner && !bringing.barren.contains(node))
+                knows(node) || (self.part_of(*node, partition) == Part::Owner && !bringing.declined.contains(node))
             });
             let replicas = view.replicas(partition);
             match replicas.verdict(bringing.need, &receipt, &possible) {

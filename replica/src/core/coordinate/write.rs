@@ -112,7 +112,7 @@ impl Core {
         let copies = std::iter::repeat_n(changes, others.len());
         let deltas = copies.map(|changes| Message::Delta(ticket, partition, asked, changes));
         step.out.extend(others.into_iter().zip(deltas).map(|(node, delta)| Action::Send(node, delta)));
-        let weight = self.scales.weigh_if_large(written.said.0.len());
+        let weight = self.scales.reserve_if_large(written.said.0.len());
         self.pending.insert(ticket, Pending { weight, ..task.pending(step, Awaited::Write(Box::new(written))) });
         self.say_held(step, self.me.node, ticket, partition, asked);
         Ok(())
@@ -146,7 +146,7 @@ impl Core {
             && matches!(pending.what, Awaited::Forwarded { to, read: None, .. } if to == from)
         {
             pending.what = Awaited::Write(written);
-            self.note_carried_out(partition, ticket);
+            self.note_executed(partition, ticket);
         }
         for holder in holders {
             self.on_held(step, holder.node, ticket, holder.medium, None);

@@ -106,7 +106,7 @@ fn end<'c>(clients: impl Iterator<Item = &'c Arc<crate::clients::Client>>, sessi
     }
 }
 
-fn end_those_of(users: &[String], session: &mut Session, node: &Node) {
+fn disconnect_users(users: &[String], session: &mut Session, node: &Node) {
     let clients = node.clients.all();
     end(clients.iter().filter(|client| users.iter().any(|user| client.belongs_to(user))), session);
 }
@@ -117,7 +117,7 @@ fn delete_users(arguments: &Arguments<'_>, session: &mut Session, node: &Node) -
     }
     let names: Vec<String> = arguments.skip(2).filter_map(|name| String::from_utf8(name.to_vec()).ok()).collect();
     let removed: Vec<String> = names.into_iter().filter(|name| node.acl.remove(name)).collect();
-    end_those_of(&removed, session, node);
+    disconnect_users(&removed, session, node);
     Reply::count(removed.len())
 }
 
@@ -136,7 +136,7 @@ pub(crate) fn reload(node: &Node) -> Result<(), String> {
 fn load_for(session: &mut Session, node: &Node, may_open: bool) -> Result<(), String> {
     // Connections of the default user stay, as in Redis.
     let named: Vec<String> = node.acl.load(may_open)?.into_iter().filter(|name| name != "default").collect();
-    end_those_of(&named, session, node);
+    disconnect_users(&named, session, node);
     Ok(())
 }
 
@@ -202,7 +202,7 @@ fn dry_run(arguments: &Arguments<'_>, node: &Node) -> Reply {
     else {
         return Reply::error(format!("ERR Command '{}' not found", asked.text(0)));
     };
-    if let Some(name) = authorize::name_if_miscounted(command, &asked) {
+    if let Some(name) = authorize::name_if_wrong_arity(command, &asked) {
         return Reply::wrong_number_of_arguments(&name);
     }
     match authorize::may(&user, command, &asked) {

@@ -195,7 +195,7 @@ fn client(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) ->
             Reply::ok()
         }
         ("NO-TOUCH", 3) if one_of(&["ON", "OFF"]) => Reply::ok(),
-        ("REPLY", 3) => answer_from_now_on(arguments, session),
+        ("REPLY", 3) => set_reply_mode(arguments, session),
         ("PAUSE", 3 | 4) => pause(arguments, node).unwrap_or_else(|refused| refused),
         ("UNPAUSE", 2) => {
             node.pause.end();
@@ -321,7 +321,7 @@ fn unblock(arguments: &Arguments<'_>, node: &Node) -> Reply {
 }
 
 /// `REPLY ON | OFF | SKIP`: sets the reply mode. Only `ON` is itself answered.
-fn answer_from_now_on(arguments: &Arguments<'_>, session: &mut Session) -> Reply {
+fn set_reply_mode(arguments: &Arguments<'_>, session: &mut Session) -> Reply {
     session.replies = match (arguments.word(2).as_str(), session.replies) {
         ("ON", _) => Replies::On,
         ("OFF", _) | ("SKIP", Replies::Off) => Replies::Off,

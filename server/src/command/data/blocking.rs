@@ -24,7 +24,7 @@ use crate::resp::Reply;
 /// The polling interval of a blocked command.
 pub(crate) const AGAIN: Duration = Duration::from_millis(100);
 /// The polling interval if this node owns all the keys, and so sees their changes.
-pub(crate) const AGAIN_IF_SEEN: Duration = Duration::from_secs(1);
+pub(crate) const OWNER_POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A non-blocking pop or move on one key.
 struct Attempt {
@@ -120,7 +120,7 @@ pub(crate) fn first_with(check: Check, arguments: &Arguments<'_>, session: &Sess
 }
 
 /// `BLMPOP` and `BZMPOP`: pops from the first non-empty key, or blocks.
-pub(crate) fn until_first_with(
+pub(crate) fn block_on_first(
     (name, check): (&[u8], Check),
     arguments: &Arguments<'_>,
     session: &Session,
@@ -291,7 +291,7 @@ async fn wait(
         if is_over() {
             return Reply::NullArray;
         }
-        let again = Instant::now() + if sees_all(keys, node) { AGAIN_IF_SEEN } else { AGAIN };
+        let again = Instant::now() + if sees_all(keys, node) { OWNER_POLL_INTERVAL } else { AGAIN };
         let until = deadline.map_or(again, |deadline| deadline.min(again));
         // The loop tries once more, even after the timeout.
         let _ = timeout_at(until, waiting.changed()).await;

@@ -20,7 +20,7 @@ use crate::node::Node;
 use crate::os::memory::memory as memory_of_process;
 use crate::request::arguments::Arguments;
 use crate::request::call::{Call, Conditions};
-use crate::request::error::{Done, after_a_part, refusal};
+use crate::request::error::{Done, partly_executed, refusal};
 use crate::request::session::Session;
 use crate::request::step::Step;
 use crate::resp::{Reply, parse_integer};
@@ -154,7 +154,7 @@ fn transfer(arguments: &Arguments<'_>, session: &Session, node: &Arc<Node>, tran
             Reply::Integer(1) if transfer.moves => {
                 call_at(&from_key, &removal, &asker, node).map_reply(move |reply| match reply {
                     Reply::Integer(_) => (transfer.done)(),
-                    refused => after_a_part(refused),
+                    refused => partly_executed(refused),
                 })
             }
             Reply::Integer(1) => (transfer.done)().into(),
@@ -164,21 +164,26 @@ fn transfer(arguments: &Arguments<'_>, session: &Session, node: &Arc<Node>, tran
 }
 
 fn rename_on_coordinator(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) -> Done {
-    transfer_there(arguments, keys, node, RENAME)
+    transfer_on_coordinator(arguments, keys, node, RENAME)
 }
 
 fn renamenx_on_coordinator(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) -> Done {
-    transfer_there(arguments, keys, node, RENAMENX)
+    transfer_on_coordinator(arguments, keys, node, RENAMENX)
 }
 
 fn copy_on_coordinator(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) -> Done {
     if arguments.get(1) == arguments.get(2) {
         return Err(same_key().into());
     }
-    transfer_there(arguments, keys, node, copying(arguments)?)
+    transfer_on_coordinator(arguments, keys, node, copying(arguments)?)
 }
 
-fn transfer_there(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Node, transfer: Transfer) -> Done {
+fn transfer_on_coordinator(
+    arguments: &Arguments<'_>,
+    keys: &mut Keys<'_, '_>,
+    node: &Node,
+    transfer: Transfer,
+) -> Done {
     let (from, to) = (arguments.get(1), arguments.get(2));
     let Some(dump) = Dump::of(&keys.read(from, &Read::All)?) else { return Ok((transfer.missing)()) };
     if transfer.conditions.absent_only && keys.read(to, &Read::Summary)?.kind.is_some() {

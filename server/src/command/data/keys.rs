@@ -7,7 +7,7 @@ use replica::{Answer, CellKind, KeyHash, Operation, PartitionId, Read, Request, 
 use crate::acl::Access;
 use crate::command::data::key_pages;
 use crate::command::limits::check_name;
-use crate::command::requests::{everywhere, note_all, read, request, tell_missed};
+use crate::command::requests::{everywhere, note_all, notify_misses, read, request};
 use crate::command::spec::access::KeyAccess;
 use crate::command::spec::flags::Flags;
 use crate::command::spec::{
@@ -86,7 +86,7 @@ fn for_each_key(
     let (last, keys) =
         (session.last_write.clone(), requests.iter().map(|request| request.key.clone()).collect::<Vec<_>>());
     Step::ask_all(requests, move |answers, node| {
-        tell_missed(&keys, &answers, node);
+        notify_misses(&keys, &answers, node);
         note_all(&last, keys, &answers);
         first_refusal(&answers, node).unwrap_or_else(|| Reply::Integer(answers.iter().map(count).sum()))
     })

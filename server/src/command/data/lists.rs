@@ -23,7 +23,7 @@ use crate::request::arguments::Arguments;
 use crate::request::error::{Done, Refused};
 use crate::request::session::Session;
 use crate::request::step::Step;
-use crate::request::values::{exists, of_kind, places_of};
+use crate::request::values::{exists, index_range, of_kind};
 use crate::resp::{Reply, parse_integer};
 
 const GROUP: &str = "list";
@@ -415,7 +415,7 @@ fn lrem(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, _: &Arc<Node>) -> Do
 fn ltrim(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, _: &Arc<Node>) -> Done {
     let (key, from, to) = (arguments.get(1), arguments.integer(2)?, arguments.integer(3)?);
     let count = len(keys, key)? as usize;
-    let kept = places_of(count, from, to);
+    let kept = index_range(count, from, to);
     if kept.is_empty() {
         if count > 0 {
             keys.write(key, &Write::RemoveKey)?;
@@ -509,5 +509,5 @@ fn lmpop(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> 
 }
 
 fn blmpop(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
-    blocking::until_first_with((b"LMPOP", |it| lmpop_options(it).map(drop)), arguments, session, node)
+    blocking::block_on_first((b"LMPOP", |it| lmpop_options(it).map(drop)), arguments, session, node)
 }

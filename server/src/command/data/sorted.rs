@@ -637,7 +637,7 @@ fn zmpop(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> 
 }
 
 fn bzmpop(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
-    blocking::until_first_with((b"ZMPOP", |it| zmpop_options(it).map(drop)), arguments, session, node)
+    blocking::block_on_first((b"ZMPOP", |it| zmpop_options(it).map(drop)), arguments, session, node)
 }
 
 fn zrandmember(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, _: &Arc<Node>) -> Done {

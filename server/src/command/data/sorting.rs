@@ -271,7 +271,7 @@ fn elements(found: &Found) -> Option<Vec<Vec<u8>>> {
 }
 
 /// Returns whether a `SORT` may read keys outside its own slot. A hash tag before the `*` fixes a pattern's slot.
-pub(crate) fn looks_elsewhere(arguments: &Arguments<'_>, node: &Node) -> bool {
+pub(crate) fn reads_other_slots(arguments: &Arguments<'_>, node: &Node) -> bool {
     let is_elsewhere = |pattern: &[u8]| {
         let Some(star) = pattern.iter().position(|byte| *byte == b'*') else { return false };
         let open = pattern[..star].iter().position(|byte| *byte == b'{');

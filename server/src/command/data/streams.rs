@@ -17,7 +17,7 @@ use replica::{Answer, CellKind, CellState, Context, Found, Keys, Operation, Read
 use tokio::time::{Instant, timeout_at};
 
 use crate::acl::Access;
-use crate::command::data::blocking::{AGAIN, AGAIN_IF_SEEN, sees_all};
+use crate::command::data::blocking::{AGAIN, OWNER_POLL_INTERVAL, sees_all};
 use crate::command::data::streams::writes::{xadd, xdel, xtrim};
 use crate::command::limits::check_name;
 use crate::command::requests::{read_kind, request, request_with};
@@ -339,7 +339,7 @@ fn block_ms(text: &[u8]) -> Result<u64, Refused> {
 type Named<'a> = (&'a [u8], &'a [u8]);
 
 /// Parses `key .. id ..` after `STREAMS`.
-fn streams_behind<'a>(arguments: &Arguments<'a>, at: usize) -> Result<Vec<Named<'a>>, Refused> {
+fn streams_after<'a>(arguments: &Arguments<'a>, at: usize) -> Result<Vec<Named<'a>>, Refused> {
     let rest = arguments.len().saturating_sub(at + 1);
     if rest == 0 {
         return Err(Reply::syntax_error().into());
@@ -373,7 +373,7 @@ fn reading(arguments: &Arguments<'_>, session: &Session, node: &Node) -> Result<
         at += 2;
     }
     let mut streams = Vec::new();
-    for (key, id) in streams_behind(arguments, at)? {
+    for (key, id) in streams_after(arguments, at)? {
         check_name(node, key)?;
         let id = match id {
             b"$" => None,
@@ -413,7 +413,7 @@ async fn wait(
         if deadline.is_some_and(|deadline| Instant::now() >= deadline) {
             return Reply::NullArray;
         }
-        let again = Instant::now() + if sees_all(&keys, node) { AGAIN_IF_SEEN } else { AGAIN };
+        let again = Instant::now() + if sees_all(&keys, node) { OWNER_POLL_INTERVAL } else { AGAIN };
         // The loop reads once more, even after the timeout.
         let _ = timeout_at(deadline.map_or(again, |deadline| deadline.min(again)), waiting.changed()).await;
     }

@@ -10,7 +10,7 @@ use replica::{Answer, ByteString, Capabilities, CellId, CellKind, Keys, Operatio
 use crate::acl::Access;
 use crate::command::data::expiry::{Deadline, deadline_of, put_deadline};
 use crate::command::limits::{check_name, check_value};
-use crate::command::requests::{call, note_all, read_kind, request, shown, tell_missed, write};
+use crate::command::requests::{call, note_all, notify_misses, read_kind, request, shown, write};
 use crate::command::spec::access;
 use crate::command::spec::access::KeyAccess;
 use crate::command::spec::events;
@@ -295,7 +295,7 @@ fn mget(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> S
     let places: Vec<usize> = arguments.skip(1).map(place_of).collect();
     let keys: Vec<Vec<u8>> = arguments.skip(1).filter_map(|key| node.notifications.if_missed(key)).collect();
     Step::ask_all(requests, move |answers, node| {
-        tell_missed(&keys, places.iter().map(|place| &answers[*place]), node);
+        notify_misses(&keys, places.iter().map(|place| &answers[*place]), node);
         first_refusal(&answers, node).unwrap_or_else(|| {
             let value = |answer: Answer| match answer {
                 Answer::Found(found) if found.kind == Some(CellKind::Value) => shown(&found, &CellId::value()),

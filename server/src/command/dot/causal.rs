@@ -341,7 +341,7 @@ fn resolve(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>)
         reading::siblings(live).into_iter().map(|sibling| sibling.value.into_owned()).collect()
     });
     if siblings.is_empty() {
-        return Err(nothing_to_decide().into());
+        return Err(nothing_to_resolve().into());
     }
     let weigh = |value: &Vec<u8>| parse_float(value).unwrap_or(f64::NAN);
     let by_weight = |x: &&Vec<u8>, y: &&Vec<u8>| weigh(x).total_cmp(&weigh(y));
@@ -395,7 +395,7 @@ fn keep_type(key: &[u8], wanted: &str, keys: &mut Keys<'_, '_>) -> Done {
     let (types, mut cells) = (Vec::from_iter(found.kinds().map(type_name)), found.cells);
     let Some(kept) = types.iter().find(|name| name.eq_ignore_ascii_case(wanted)) else {
         return Err(match types.join(", ") {
-            none if none.is_empty() => nothing_to_decide(),
+            none if none.is_empty() => nothing_to_resolve(),
             types => Reply::error(format!("ERR TYPE takes one of the types that the key has: {types}")),
         }
         .into());
@@ -414,7 +414,7 @@ fn keep_type(key: &[u8], wanted: &str, keys: &mut Keys<'_, '_>) -> Done {
     Ok(Reply::count(cells.len()))
 }
 
-fn nothing_to_decide() -> Reply {
+fn nothing_to_resolve() -> Reply {
     Reply::error("ERR no such key: there is nothing to resolve")
 }
 

@@ -34,7 +34,7 @@ const USAGE: &str = "ERR DOT.LAYOUT SHOW | STAGE node [ZONE z] [CAPACITY n] | ST
                      STAGE REPLICAS n | PLAN | COMMIT plan | REVERT";
 
 /// The timeout for asking a partition's size. After it the size is reported as unknown.
-const WEIGHED_MS: u32 = 1_000;
+const SIZE_TIMEOUT_MS: u32 = 1_000;
 
 fn run(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
     let sub = arguments.text(1).to_ascii_uppercase();
@@ -213,8 +213,10 @@ fn plan(session: &Session, node: &Arc<Node>) -> Step {
         return planned(&proposal, &view, &Weights::new()).into();
     }
     let weigh = request(session, node, b"", Operation::Weigh);
-    let requests =
-        moving.iter().map(|it| Request { partition: *it, timeout_ms: Some(WEIGHED_MS), ..weigh.clone() }).collect();
+    let requests = moving
+        .iter()
+        .map(|it| Request { partition: *it, timeout_ms: Some(SIZE_TIMEOUT_MS), ..weigh.clone() })
+        .collect();
     Step::ask_all(requests, move |answers, _| {
         let weights = moving.into_iter().zip(answers).filter_map(|(partition, answer)| match answer {
             Answer::Weighed(Some(bytes)) => Some((partition, bytes)),

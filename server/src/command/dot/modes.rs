@@ -96,7 +96,7 @@ pub(crate) fn around(
                 }),
             )
         }
-        Mode::Push | Mode::Attr if tells_of_one(command, arguments) => {
+        Mode::Push | Mode::Attr if is_on_one_string(command, arguments) => {
             let (mode, key) = (session.mode, arguments.get(1).to_vec());
             let look = look(&key);
             // A context must not cover anything that the client has not seen, because a write with it would replace
@@ -123,7 +123,7 @@ pub(crate) fn around(
 }
 
 /// Returns whether the command operates on a single string.
-fn tells_of_one(command: &Command, arguments: &Arguments<'_>) -> bool {
+fn is_on_one_string(command: &Command, arguments: &Arguments<'_>) -> bool {
     command.keys == ONE_KEY && ["string", "bitmap"].contains(&command.group) && arguments.len() > 1
 }
 

@@ -59,7 +59,7 @@ pub(super) fn library_bytes(function: &[u8], node: &Node) -> usize {
 }
 
 /// Rewrites an `FCALL` as an `EVAL`, if the function exists.
-pub(super) fn bring_library(command: &mut [ByteString], node: &Node) {
+pub(super) fn inline_library(command: &mut [ByteString], node: &Node) {
     if let [name, function, ..] = command
         && ["FCALL", "FCALL_RO"].iter().any(|known| name.0.eq_ignore_ascii_case(known.as_bytes()))
     {
@@ -80,7 +80,7 @@ fn fcall(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> 
         return Reply::error("ERR Bad number of keys provided").into();
     }
     let mut list = arguments.to_kept();
-    bring_library(&mut list, node);
+    inline_library(&mut list, node);
     call_script(&Arguments::kept(&list), session, node)
 }
 

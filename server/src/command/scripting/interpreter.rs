@@ -250,7 +250,7 @@ fn run(
     };
     script.set_environment(environment)?;
     let (keys, failed) = (RefCell::new(keys), RefCell::new(failed));
-    let carry_out_one = |(list, count): (Table, usize)| -> mlua::Result<Reply> {
+    let execute_one = |(list, count): (Table, usize)| -> mlua::Result<Reply> {
         let list = arguments(lua, &list, count)?;
         if list.is_empty() {
             return Err(mlua::Error::runtime("Please specify at least one argument for this redis lib call"));
@@ -268,7 +268,7 @@ fn run(
         if *reach == Reach::Keys && command.keys == NO_KEYS {
             return Ok(Reply::error("ERR a map or reduce script cannot call commands that have no key"));
         }
-        if *reach == Reach::Reading && command.changes_something() {
+        if *reach == Reach::Reading && command.writes_or_publishes() {
             return Ok(Reply::error("ERR Write commands are not allowed from read-only scripts."));
         }
         if let Some(refused) = arguments.skip(1).find_map(|argument| check_value(node, argument).err()) {
@@ -294,7 +294,7 @@ fn run(
     lua.scope(|scope| {
         let tell = scope.create_function(|lua, list: (Table, usize)| {
             limits::check(lua)?;
-            let reply = carry_out_one(list).unwrap_or_else(|why| Reply::error(format!("ERR {}", message(&why))));
+            let reply = execute_one(list).unwrap_or_else(|why| Reply::error(format!("ERR {}", message(&why))));
             let reply = to_lua(lua, &reply)?;
             limits::check(lua).map(|()| reply)
         })?;

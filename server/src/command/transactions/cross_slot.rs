@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use replica::{Answer, ByteString, Operation, PartitionId, Request};
 
-use crate::command::data::sorting::looks_elsewhere;
+use crate::command::data::sorting::reads_other_slots;
 use crate::command::limits::check_name;
 use crate::command::requests::{Deciding, decide, note_all, reads_first, request};
 use crate::command::spec::registry::find;
@@ -24,7 +24,7 @@ use crate::request::step::Step;
 use crate::resp::Reply;
 
 /// The maximum number of commands whose own keys span partitions. They run one after the other.
-const COMMANDS_APART: usize = 1_024;
+const CROSS_SLOT_COMMANDS: usize = 1_024;
 
 /// Commands that run concurrently, with their positions in the transaction.
 enum Stage {
@@ -57,12 +57,12 @@ pub(crate) fn exec(commands: Vec<Vec<ByteString>>, session: &mut Session, node: 
         keys.iter().try_for_each(|key| check_name(node, key))?;
         let at = keys.first().map(|key| node.slots.partition_of(key));
         if let Some(command) = command.filter(|_| {
-            keys.iter().any(|key| Some(node.slots.partition_of(key)) != at) || looks_elsewhere(&arguments, node)
+            keys.iter().any(|key| Some(node.slots.partition_of(key)) != at) || reads_other_slots(&arguments, node)
         }) {
             apart += 1;
-            if apart > COMMANDS_APART {
+            if apart > CROSS_SLOT_COMMANDS {
                 return Err(Reply::error(format!(
-                    "ERR a transaction takes up to {COMMANDS_APART} commands whose own keys are in several slots"
+                    "ERR a transaction takes up to {CROSS_SLOT_COMMANDS} commands whose own keys are in several slots"
                 )));
             }
             // Commands do not block inside a transaction.

@@ -119,10 +119,10 @@ impl Now {
         let mut run_out = Vec::new();
         for (shown_to, path, ca) in shown {
             let Some(path) = path else { continue };
-            let own = chain(path)?.iter().filter_map(runs_out).min();
+            let own = chain(path)?.iter().filter_map(expiry_of).min();
             // Of several CAs for nodes, the last to expire counts: the others remain only during a rotation.
             let authorities = ca.map(|ca| chain(ca)).transpose()?.unwrap_or_default();
-            let vouched = authorities.iter().map(|ca| runs_out(ca).unwrap_or(NEVER)).max().filter(|at| *at < NEVER);
+            let vouched = authorities.iter().map(|ca| expiry_of(ca).unwrap_or(NEVER)).max().filter(|at| *at < NEVER);
             let at = own.into_iter().chain(vouched).min().map(|at| UNIX_EPOCH + Duration::from_secs(at.as_secs()));
             run_out.extend(at.map(|at| RunsOut { shown_to, path: path.clone(), at }));
         }
@@ -138,7 +138,7 @@ fn stamps(options: &TlsOptions) -> Vec<Stamp> {
 }
 
 /// Returns a certificate's expiry time, or `None` if it never expires.
-fn runs_out(certificate: &CertificateDer<'_>) -> Option<UnixTime> {
+fn expiry_of(certificate: &CertificateDer<'_>) -> Option<UnixTime> {
     let validity = CertificateInner::<Raw>::from_der(certificate).ok()?.tbs_certificate.validity;
     Some(UnixTime::since_unix_epoch(validity.not_after.to_unix_duration())).filter(|at| *at < NEVER)
 }
@@ -213,15 +213,15 @@ mod tests {
 
     #[test]
     fn it_is_said_a_month_before() {
-        let runs_out = |days: u64| RunsOut {
+        let expiry_of = |days: u64| RunsOut {
             shown_to: "nodes",
             path: PathBuf::from("node.pem"),
             at: SystemTime::now() + Duration::from_secs(days * DAY.as_secs() + 60),
         };
-        assert_eq!(warning(&runs_out(30)), None);
-        assert!(warning(&runs_out(29)).is_some_and(|said| said.contains("(node.pem) expires in 29 days: ")));
-        assert!(warning(&runs_out(0)).is_some_and(|said| said.contains("expires within a day")));
-        let past = RunsOut { at: UNIX_EPOCH, ..runs_out(0) };
+        assert_eq!(warning(&expiry_of(30)), None);
+        assert!(warning(&expiry_of(29)).is_some_and(|said| said.contains("(node.pem) expires in 29 days: ")));
+        assert!(warning(&expiry_of(0)).is_some_and(|said| said.contains("expires within a day")));
+        let past = RunsOut { at: UNIX_EPOCH, ..expiry_of(0) };
         assert!(warning(&past).is_some_and(|said| said.contains("has expired")));
     }
 }

@@ -82,7 +82,7 @@ pub struct Gather {
 }
 
 /// Executes a command with many requests, a window at a time.
-async fn by_and_by(mut step: Step, mut budget: Budget, seen: Option<Seen>, node: &Arc<Node>) -> Reply {
+async fn run_in_windows(mut step: Step, mut budget: Budget, seen: Option<Seen>, node: &Arc<Node>) -> Reply {
     loop {
         step = match step {
             Step::Reply(reply) => return budget.finish(reply),
@@ -134,7 +134,7 @@ impl Gather {
                 let (outbox, slot, protocol) = (Rc::clone(&begun.outbox), begun.slot, begun.protocol);
                 let node = Arc::clone(node);
                 let all = tokio::task::spawn_local(async move {
-                    let reply = by_and_by(Step::Ask(requests, finish), budget, begun.seen.clone(), &node).await;
+                    let reply = run_in_windows(Step::Ask(requests, finish), budget, begun.seen.clone(), &node).await;
                     begun.note(std::slice::from_ref(&reply), &node);
                     begun.is_heard.then_some(reply)
                 });

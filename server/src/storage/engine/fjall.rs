@@ -31,7 +31,7 @@ use crate::storage::engine::fjall::journal::scrub::scrub;
 use crate::storage::engine::fjall::manifest::Manifest;
 use crate::storage::engine::fjall::rescue::KEYSPACE;
 use crate::storage::engine::high_water::Entry;
-use crate::storage::engine::{Edits, Engine, EngineError, KeyRange, Pace, Sync, VisitRecord, gone, is_of_the_system};
+use crate::storage::engine::{Edits, Engine, EngineError, KeyRange, Pace, Sync, VisitRecord, gone, is_system_error};
 
 /// The memtable size; a flush holds as much again. A third of this makes synced writes a sixth faster, because less is
 /// searched. But it writes more tables, which makes three nodes a fifteenth slower, and one node with 1 KiB values a
@@ -156,13 +156,13 @@ fn read_recent(records: &Keyspace, on_damage: &mut OnDamage<'_>) -> Result<HotRe
 
 /// Classifies a failure to open as damage, unless it is the system's.
 fn opening(error: fjall::Error) -> EngineError {
-    let is_of_the_system = match &error {
-        fjall::Error::Io(why) | fjall::Error::Storage(fjall::LsmError::Io(why)) => is_of_the_system(why),
+    let is_system_error = match &error {
+        fjall::Error::Io(why) | fjall::Error::Storage(fjall::LsmError::Io(why)) => is_system_error(why),
         fjall::Error::Locked => true,
         _ => false,
     };
     match failed(error) {
-        error if is_of_the_system => error,
+        error if is_system_error => error,
         EngineError::Failed(why) => EngineError::Damaged(why),
         other => other,
     }

@@ -17,7 +17,7 @@ use redb::{
 };
 
 use crate::storage::engine::redb::pages::Pages;
-use crate::storage::engine::{Edits, Engine, EngineError, KeyRange, Pace, Sync, VisitRecord, is_of_the_system};
+use crate::storage::engine::{Edits, Engine, EngineError, KeyRange, Pace, Sync, VisitRecord, is_system_error};
 
 const RECORDS: TableDefinition<'_, &[u8], &[u8]> = TableDefinition::new("records");
 /// The cache size.
@@ -49,7 +49,7 @@ fn opening(error: DatabaseError) -> EngineError {
         DatabaseError::Storage(StorageError::Io(why)) if why.kind() == std::io::ErrorKind::InvalidData => {
             EngineError::Damaged(format!("redb says: {why}"))
         }
-        DatabaseError::Storage(StorageError::Io(why)) if is_of_the_system(&why) => EngineError::from(why),
+        DatabaseError::Storage(StorageError::Io(why)) if is_system_error(&why) => EngineError::from(why),
         error => match failed(error) {
             EngineError::Failed(why) => EngineError::Damaged(why),
             other => other,
@@ -173,46 +173,46 @@ impl Redb<ReadOnlyDatabase> {
         let mut builder = Database::builder();
         // In this mode a reader trusts the last commit, and needs nothing else of the file.
         builder.set_cache_size(CACHE_BYTES).set_concurrency_mode(ConcurrencyMode::SingleWriter);
-        bearing_panics(|| Ok(Self { database: builder.open_read_only(path).map_err(opening)?, pages: None }))
+        catching_panics(|| Ok(Self { database: builder.open_read_only(path).map_err(opening)?, pages: None }))
     }
 }
 
 thread_local! {
-    static IS_BORNE: Cell<bool> = const { Cell::new(false) };
+    static IS_CATCHING: Cell<bool> = const { Cell::new(false) };
 }
 
 /// Returns whether this thread is catching panics. Otherwise a panic aborts the process.
 pub(super) fn bears_panic() -> bool {
-    IS_BORNE.get()
+    IS_CATCHING.get()
 }
 
 /// Turns a panic into an error: redb panics on pages with out-of-range offsets.
-fn bearing_panics<T>(read: impl FnOnce() -> Result<T, EngineError>) -> Result<T, EngineError> {
-    IS_BORNE.set(true);
+fn catching_panics<T>(read: impl FnOnce() -> Result<T, EngineError>) -> Result<T, EngineError> {
+    IS_CATCHING.set(true);
     let outcome = catch_unwind(AssertUnwindSafe(read));
-    IS_BORNE.set(false);
+    IS_CATCHING.set(false);
     outcome.unwrap_or_else(|_| Err(EngineError::Damaged("redb cannot read a page".to_owned())))
 }
 
 /// Suspends that for the caller's visitor, whose panics are real bugs.
-fn bearing_none<T>(take: impl FnOnce() -> T) -> T {
-    IS_BORNE.set(false);
+fn without_catching<T>(take: impl FnOnce() -> T) -> T {
+    IS_CATCHING.set(false);
     let taken = take();
-    IS_BORNE.set(true);
+    IS_CATCHING.set(true);
     taken
 }
 
 impl Engine for Redb<ReadOnlyDatabase> {
     fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, EngineError> {
-        bearing_panics(|| self.read(key))
+        catching_panics(|| self.read(key))
     }
 
     fn scan(&self, range: KeyRange<'_>, visit: &mut VisitRecord<'_>) -> Result<(), EngineError> {
-        bearing_panics(|| self.walk(range, &mut |key, record| bearing_none(|| visit(key, record))))
+        catching_panics(|| self.walk(range, &mut |key, record| without_catching(|| visit(key, record))))
     }
 
     fn scan_back(&self, range: KeyRange<'_>, visit: &mut VisitRecord<'_>) -> Result<(), EngineError> {
-        bearing_panics(|| self.walk_back(range, &mut |key, record| bearing_none(|| visit(key, record))))
+        catching_panics(|| self.walk_back(range, &mut |key, record| without_catching(|| visit(key, record))))
     }
 
     fn write(&self, _: &mut Edits<'_>, _: Sync) -> Result<(), EngineError> {
@@ -228,6 +228,6 @@ impl Engine for Redb<ReadOnlyDatabase> {
     }
 
     fn count(&self) -> Option<u64> {
-        bearing_panics(|| Ok(self.len())).ok()?
+        catching_panics(|| Ok(self.len())).ok()?
     }
 }

@@ -26,7 +26,7 @@ pub(super) fn copy(from: &mut Client, keys: &[&[u8]], to: &mut dyn Sink, outcome
             copy_key(from, key, page, to)?;
             outcome.copied += 1;
         } else {
-            outcome.there_already += 1;
+            outcome.skipped_existing += 1;
         }
     }
     Ok(())

@@ -7,7 +7,7 @@ use redis_protocol::resp2::types::OwnedFrame;
 use super::{Outcome, PART_BYTES, SEND_BYTES, Sink, UNFINISHED, key_of, shown};
 use crate::error::Error;
 use crate::tools::client::{
-    Client, TRIES, TRY_AGAIN_TIME, Words, bytes, is_for_the_moment, items, named, number, words,
+    Client, TRIES, TRY_AGAIN_TIME, Words, bytes, is_transient_error, items, named, number, words,
 };
 
 /// The policy for keys that already exist on the target.
@@ -67,21 +67,21 @@ impl ToServer {
     fn send(&mut self) -> Result<(), Error> {
         self.bytes = 0;
         let commands = std::mem::take(&mut self.waiting);
-        self.execute(&commands, may_come_twice)
+        self.execute(&commands, is_safe_to_resend)
     }
 
     /// Executes commands, and retries the idempotent ones after transient errors.
-    fn execute(&mut self, commands: &[Words], may_come_twice: fn(&Words) -> bool) -> Result<(), Error> {
+    fn execute(&mut self, commands: &[Words], is_safe_to_resend: fn(&Words) -> bool) -> Result<(), Error> {
         let mut answers = self.client.ask_each(commands)?;
         let mut pause = TRY_AGAIN_TIME;
         for _ in 1..TRIES {
             // Also repeat the later commands on the key: a repeated SET clears its TTL.
             let mut failed = HashSet::new();
             let again = |(command, answer): (&Words, &OwnedFrame)| {
-                if is_for_the_moment(answer) {
+                if is_transient_error(answer) {
                     failed.insert(key_of(command).to_vec());
                 }
-                failed.contains(key_of(command)) && may_come_twice(command)
+                failed.contains(key_of(command)) && is_safe_to_resend(command)
             };
             let marked = commands.iter().zip(&answers).map(again).enumerate();
             let places: Vec<usize> = marked.filter(|(_, again)| *again).map(|(place, _)| place).collect();
@@ -99,7 +99,7 @@ impl ToServer {
             // The group exists, from an earlier attempt or on a stream without entries. Set its last id instead.
             if matches!(&answer, OwnedFrame::Error(why) if why.starts_with("BUSYGROUP ")) {
                 let [_, _, key, group, last, ..] = &command[..] else { continue };
-                self.client.call_again(&words([&b"XGROUP"[..], b"SETID", key, group, last]))?;
+                self.client.call_with_retries(&words([&b"XGROUP"[..], b"SETID", key, group, last]))?;
                 continue;
             }
             self.note(command, answer)?;
@@ -245,7 +245,7 @@ fn in_parts(mut command: Words) -> Vec<Words> {
 }
 
 /// Returns whether the command is idempotent.
-fn may_come_twice(command: &Words) -> bool {
+fn is_safe_to_resend(command: &Words) -> bool {
     [&b"SET"[..], b"HSET", b"SADD", b"ZADD", b"PEXPIREAT", b"DEL", b"XGROUP", b"XCLAIM"]
         .contains(&command[0].as_slice())
         || (command[0] == b"DOT.IMPORT" && command.get(2).is_some_and(|kind| kind != b"list"))

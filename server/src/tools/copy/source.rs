@@ -60,7 +60,7 @@ impl Source<'_> {
         matching: Option<&str>,
         losses: &mut Losses,
     ) -> Result<Source<'c>, Error> {
-        from.be_patient();
+        from.enable_retries();
         let is_dotted = text(&from.call(&words([&b"INFO"[..], b"server"]))?).contains("dotted_version:");
         let mut knows = |command: &[&[u8]]| {
             let refusal = from.refusal_of(words(command.iter().copied()))?;
@@ -90,7 +90,7 @@ impl Source<'_> {
         let names: Vec<&[u8]> = found.iter().map(|found| found.key).collect();
         for (Found { key, kind, ends_at_ms, string }, comes) in found.into_iter().zip(to.begin(&names)?) {
             if !comes {
-                outcome.there_already += 1;
+                outcome.skipped_existing += 1;
                 continue;
             }
             let losses = &mut outcome.losses;

@@ -23,7 +23,7 @@ const FILES_FAIL: u64 = 512;
 /// Checks the disk and limits. Returns false if the node is on another machine.
 pub(super) fn check(seen: &Seen, findings: &mut Findings) -> bool {
     let (directory, process) = (seen.setting("dir"), seen.info("process_id"));
-    let is_here = crate::tools::client::is_of_this_machine(&seen.address);
+    let is_here = crate::tools::client::is_local_address(&seen.address);
     let limits = std::fs::read_to_string(format!("/proc/{process}/limits"));
     if !is_here || limits.is_err() {
         return false;

@@ -34,7 +34,7 @@ const STORIES: &[&str] = &["test", "-p", "replica", "--test", "all", "stories::"
 const FORMATS: &[&str] = &["test", "-p", "causal", "--all-features", "--test", "all", "formats::"];
 const BRIDGE: &[&str] = &["--scene", "bridge", "--seconds", "20"];
 
-/// The guards of the design's list of what must never happen, and those within the protocol that they rest on.
+/// The guards that the invariants in `docs/architecture.md` rest on.
 const MUTANTS: &[Mutant] = &[
     Mutant {
         name: "a node goes on whose past others know better",

@@ -3,9 +3,9 @@
 //! Every node acts by its own *picture*: the layouts it has heard of (a later one replaces those its operator's node
 //! knew; two that were committed at once stand side by side) and who has said to be *filled*. From that follow, as in
 //! `replica/src/layout.rs`, who serves, who is being filled and who held it before; the rules for saying to be filled,
-//! for letting go, and for beginning when nobody serves are those of `replica/src/core/entropy.rs`, the one for owners
+//! for letting go, and for beginning when nobody serves are those of `replica/src/core/anti_entropy.rs`, the one for owners
 //! that return that of `replica/src/core.rs`. Invariants: what was acknowledged is held by somebody; no quorum misses a
-//! write that was acknowledged; there is a way to the end from everywhere. (Design, 2.4, row 8; Dynamo, section 4.6.)
+//! write that was acknowledged; there is a way to the end from everywhere. (Dynamo, section 4.6.)
 //!
 //! Left out: disks and crashes (what is held is on disk: `stand_ins` has them), streams (with a clock comes all that a
 //! replica lacks of it), stand-ins, nodes that join, are replaced or removed, and cells: a clock is a set of writes. A member

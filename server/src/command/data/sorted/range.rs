@@ -7,7 +7,7 @@ use replica::{CellKind, Keys, Read};
 use crate::command::data::sorted::Scored;
 use crate::request::arguments::{Arguments, parse_float};
 use crate::request::error::Refused;
-use crate::request::values::{of_kind, places_of};
+use crate::request::values::{index_range, of_kind};
 use crate::resp::Reply;
 
 type Places = std::ops::Range<u64>;
@@ -62,7 +62,7 @@ impl Range {
             }
             Range::Rank(from, to) => {
                 let there = keys.places(key, CellKind::Score)?;
-                let places = places_of(usize::try_from(there).unwrap_or(usize::MAX), *from, *to);
+                let places = index_range(usize::try_from(there).unwrap_or(usize::MAX), *from, *to);
                 let places = places.start as u64..places.end as u64;
                 Some(if back && !places.is_empty() { there - places.end..there - places.start } else { places })
             }

@@ -244,7 +244,7 @@ impl Wanted {
                 () => return Err(Reply::syntax_error().into()),
             };
         }
-        let streams = crate::command::data::streams::streams_behind(arguments, at)?;
+        let streams = crate::command::data::streams::streams_after(arguments, at)?;
         if !has_group {
             return Err(Reply::error("ERR Missing GROUP option for XREADGROUP").into());
         }

@@ -179,7 +179,7 @@ fn xclaim(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) 
     let (mut notes, mut claimed) = (Notes::default(), Vec::new());
     for id in ids {
         let delivery = group.delivery(id, keys)?;
-        let is_ripe = |delivery: &Delivery| now_ms.saturating_sub(delivery.at_ms) >= least_ms;
+        let is_idle_enough = |delivery: &Delivery| now_ms.saturating_sub(delivery.at_ms) >= least_ms;
         let Some(entry) = entry(id, group.key, keys)? else {
             // A removed entry needs no acknowledgement.
             if delivery.is_some() {
@@ -187,7 +187,7 @@ fn xclaim(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) 
             }
             continue;
         };
-        if delivery.as_ref().map_or(claim.forces, is_ripe) {
+        if delivery.as_ref().map_or(claim.forces, is_idle_enough) {
             claimed.push(take_over(id, entry, delivery, arguments.get(3), &claim, (&group, &mut notes)));
         }
     }

@@ -29,7 +29,7 @@ const GROUPS_BYTES: usize = 16 * 1024 * 1024;
 const VERSION: u8 = 1;
 const HEAD_BYTES: usize = 1 + 4 + 8;
 /// The checksum covers what follows it.
-const SUMMED_FROM: usize = 1 + 4;
+const CHECKSUMMED_FROM: usize = 1 + 4;
 /// The value length that marks a removal.
 const REMOVED: u32 = u32::MAX;
 
@@ -284,7 +284,7 @@ fn within_shelf<'k>(end: Bound<&'k [u8]>, shelf: &Shelf, inside: Ordering) -> Op
 /// Returns the key of the oldest live group, according to the newest one.
 pub(crate) fn oldest_of(last: Option<(&[u8], &[u8])>) -> Option<Vec<u8>> {
     let (_, group) = last?;
-    let oldest = group.get(SUMMED_FROM..HEAD_BYTES)?;
+    let oldest = group.get(CHECKSUMMED_FROM..HEAD_BYTES)?;
     Some([GROUPS, oldest].concat())
 }
 
@@ -319,13 +319,13 @@ fn encode(number: u64, oldest: u64, edits: &[(&[u8], Option<&[u8]>)]) -> Vec<u8>
         out.extend_from_slice(key);
         out.extend_from_slice(value.unwrap_or_default());
     }
-    let sum = checksum(number, &out[SUMMED_FROM..]);
-    out[1..SUMMED_FROM].copy_from_slice(&sum);
+    let sum = checksum(number, &out[CHECKSUMMED_FROM..]);
+    out[1..CHECKSUMMED_FROM].copy_from_slice(&sum);
     out
 }
 
 fn is_whole(number: u64, group: &[u8]) -> bool {
-    let Some((head, rest)) = group.split_at_checked(SUMMED_FROM).filter(|_| group.len() >= HEAD_BYTES) else {
+    let Some((head, rest)) = group.split_at_checked(CHECKSUMMED_FROM).filter(|_| group.len() >= HEAD_BYTES) else {
         return false;
     };
     let reaches = edits(group).last().map_or(HEAD_BYTES, |(_, at, len)| at as usize + value_len(len));
