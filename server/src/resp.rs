@@ -10,7 +10,7 @@
 //! requests:
 //!
 //! - Requests never nest, but its frame decoder recurses, so 32 KB of `*1\r\n` overflow the stack and abort the
-//! process.
+//!   process.
 //! - It parses a partial frame from the start at every call, so a long command is quadratic in its number of reads.
 //! - It lacks inline commands, limits, and the error texts that Redis's clients and tests expect.
 

@@ -27,7 +27,7 @@ use crate::telemetry::latency::Family;
 pub(crate) fn install() {
     static INSTALLED: Once = Once::new();
     INSTALLED.call_once(|| {
-        registry::fill(table::all().collect(), Reentry { run_inner: run_inner, start, execute: execute });
+        registry::fill(table::all().collect(), Reentry { run_inner, start, execute });
         table::acl_catalog().install();
     });
 }
