@@ -219,8 +219,8 @@ impl Cluster {
 
 #[cfg(test)]
 mod tests {
+    use super::interface::{ClusterAction, Gossip};
     use super::{Cluster, SILENCE_MS};
-    use crate::cluster::interface::{ClusterAction, Gossip};
     use crate::id::{Incarnation, NodeId};
     use crate::layout::{LayoutChange, Member, Members, PartitionSet};
     use crate::placement::Role;

@@ -372,8 +372,8 @@ impl Clients {
 
 #[cfg(test)]
 mod tests {
+    use super::pubsub::{PubSub, Topic};
     use super::*;
-    use crate::clients::pubsub::{PubSub, Topic};
 
     /// Whoever has nothing in buffers cannot help it, and must not pay for one that is spared.
     #[test]

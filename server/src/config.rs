@@ -115,8 +115,7 @@ pub struct ServeOptions {
     /// TLS settings for client connections and links between nodes.
     #[command(flatten)]
     pub tls: TlsOptions,
-    /// Join the cluster of the node at this peer address. A host name is looked up repeatedly until it resolves and a
-    /// node responds.
+    /// Join the cluster of the node at this peer address. A new node resolves and dials it for ten seconds, then exits.
     #[arg(long, value_name = "HOST:PEER-PORT", value_parser = Place::with_port)]
     pub join: Option<Place>,
     /// The host, and optionally the client port, that this node advertises to clients and other nodes. Set it if the

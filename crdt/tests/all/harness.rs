@@ -542,7 +542,7 @@ impl Specified for Refusing {
 }
 
 #[test]
-#[should_panic(expected = "nothing to check")]
+#[should_panic(expected = "nothing was checked")]
 fn a_type_that_refuses_everything_passes_nothing() {
     check::<Typed<Refusing>>(Mode::Causal, 10);
 }

@@ -448,7 +448,7 @@ mod tests {
             }
             let all: Vec<(Vec<u8>, f64)> = order.at(0..order.len()).map(|(name, score)| (name.to_vec(), score)).collect();
             let expected: Vec<_> = model.iter().map(|(weight, name)| (name.clone(), weight.score())).collect();
-            let bytes: usize = model.iter().map(|(_, name)| crate::partition::rank_index::PLACED_BYTES + name.len()).sum();
+            let bytes: usize = model.iter().map(|(_, name)| super::PLACED_BYTES + name.len()).sum();
             let places = model.iter().enumerate().all(|(at, (weight, name))| {
                 order.place(Score(*weight), name) == Some(at as u64)
                     && order.at_each(&[at as u64, u64::MAX]).map(|(found, _)| found).eq([name.as_slice()])
@@ -494,10 +494,7 @@ mod tests {
             order.insert(ScoreBits::of(f64::from(n % 100)), &name(n));
         }
         assert_eq!(order.len(), 10_000);
-        assert!(
-            order.blocks.len() > 40
-                && order.blocks.iter().all(|block| block.len() <= crate::partition::rank_index::BLOCK_CELLS)
-        );
+        assert!(order.blocks.len() > 40 && order.blocks.iter().all(|block| block.len() <= super::BLOCK_CELLS));
         assert_eq!(order.between(Bound::Included(10.0), Bound::Excluded(12.0)), 1_000..1_200);
         assert!(order.at(1_000..1_100).all(|(_, score)| score == 10.0));
         for n in 0..10_000 {

@@ -151,8 +151,8 @@ mod tests {
     /// The story: with Redis' word `warning` a node logged nothing at all.
     #[test]
     fn a_word_that_is_no_level_is_refused() {
-        let are_taken = ["warn", "info,server=debug", "warning", "info,verbose", ""]
-            .map(|it| crate::os::logging::check_level(it).is_ok());
+        let are_taken =
+            ["warn", "info,server=debug", "warning", "info,verbose", ""].map(|it| super::check_level(it).is_ok());
         assert_eq!(are_taken, [true, true, false, false, false]);
     }
 }

@@ -170,11 +170,11 @@ mod tests {
     use super::*;
 
     /// Begins as many commands as there is room for.
-    fn begin(outbox: &Outbox) -> Vec<crate::runtime::outbox::SlotId> {
+    fn begin(outbox: &Outbox) -> Vec<super::SlotId> {
         std::iter::from_fn(|| outbox.has_room().then(|| outbox.open_slot())).collect()
     }
 
-    fn fill(outbox: &Outbox, slot: crate::runtime::outbox::SlotId, bytes: usize) {
+    fn fill(outbox: &Outbox, slot: super::SlotId, bytes: usize) {
         outbox.fill(slot, Protocol::Resp2, &[Reply::bulk("x".repeat(bytes))]);
     }
 
@@ -185,7 +185,7 @@ mod tests {
         assert_eq!(first.len(), WAITING_BYTES / FIRST_REPLY_BYTES);
         first.into_iter().for_each(|slot| fill(&outbox, slot, 1));
         let many = begin(&outbox);
-        assert_eq!(many.len(), crate::runtime::outbox::PIPELINE_COMMANDS, "short replies are expected");
+        assert_eq!(many.len(), super::PIPELINE_COMMANDS, "short replies are expected");
         many.into_iter().for_each(|slot| fill(&outbox, slot, WAITING_BYTES / 2_000));
         outbox.take();
         let slot = outbox.open_slot();

@@ -47,7 +47,7 @@ pub(super) fn start_on_worker(node: &Arc<Node>) {
         Box::new(Announce { next: Instant::now() }),
     ];
     if node.certificates.has_files() {
-        tasks.push(Box::new(Certificates { checks: every(Certificates::CHECK_TIME), warned: None, error: None }));
+        tasks.push(Box::new(Certificates { checks: every(Certificates::CHECK_TIME), warned: None }));
     }
     tasks.into_iter().for_each(|task| drop(tokio::task::spawn_local(repeat(task, Arc::clone(node)))));
 }
@@ -146,8 +146,6 @@ impl Task for Announce {
 struct Certificates {
     checks: Interval,
     warned: Option<Instant>,
-    /// Why the files as they are now could not be loaded.
-    error: Option<String>,
 }
 
 impl Certificates {
@@ -169,18 +167,15 @@ impl Task for Certificates {
             Ok(false) => {}
             Ok(true) => {
                 tracing::info!("reloaded the certificates: new connections use them");
-                (self.warned, self.error) = (None, None);
+                self.warned = None;
             }
-            Err(why) => {
-                tracing::warn!("{why}; keeping the current certificates");
-                self.error = Some(why.to_string());
-            }
+            Err(why) => tracing::warn!("{why}; keeping the current certificates"),
         }
         if self.warned.is_none_or(|warned| warned.elapsed() >= DAY) {
             self.warned = Some(Instant::now());
             node.certificates.run_out().iter().filter_map(warning).for_each(|warning| tracing::warn!("{warning}"));
         }
-        self.error.clone().map_or(Ok(()), Err)
+        node.certificates.error().map_or(Ok(()), Err)
     }
 }
 

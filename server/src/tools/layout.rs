@@ -227,7 +227,7 @@ pub(super) fn described(plan: &OwnedFrame) -> String {
         UNKNOWN => "size unknown".to_owned(),
         bytes => bytes.to_owned(),
     };
-    format!("plan {id}: {moves} replicas move, {bytes}; {replicas} of each partition\n{table}{warnings}")
+    format!("plan {id}: {moves} replicas move, {bytes}; {replicas} replicas per partition\n{table}{warnings}")
 }
 
 /// The placeholder for a size that some node has not reported.

@@ -181,6 +181,9 @@ fn decide(client: &mut Client, agreement: &Agreement, changes: &[Vec<String>]) -
     }
     let plan = planned?;
     say(described(&plan));
+    if is_automatic(&client.call(&words([&b"DOT.LAYOUT"[..], b"SHOW"]))?) {
+        say("note: this plan ends automatic placement: a node that joins later owns nothing until `dotted join`\n");
+    }
     let id = field(&plan, "plan");
     if !agreement.yes {
         say("nothing has changed: add --yes to commit this plan\n");

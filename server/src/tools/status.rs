@@ -47,7 +47,7 @@ pub fn status(options: &StatusOptions) -> Result<(), Error> {
     let mut shown = String::new();
     let _ = writeln!(
         shown,
-        "node {}, dotted {}, up {} s, {} clients, {megabytes} MiB; the cluster has {keys} keys, placement {}",
+        "node {}, dotted {}, up {} s, clients: {}, memory: {megabytes} MiB; the cluster has {keys} keys, placement {}",
         of("node"),
         of("dotted_version"),
         of("uptime_in_seconds"),

@@ -126,7 +126,7 @@ fn commit(arguments: &Arguments<'_>, node: &Arc<Node>) -> Result<Reply, Reply> {
     node.with_cluster(|cluster, now, out| outcome = cluster.commit(id, now, out));
     outcome.map_err(|why| refused(&why, node))?;
     node.keep_members();
-    tracing::info!("a client committed layout plan {id:x}");
+    tracing::info!("an operator committed layout plan {id:x}");
     Ok(Reply::ok())
 }
 

@@ -34,6 +34,8 @@ struct Now {
     clients: Option<TlsAcceptor>,
     nodes: Option<PeerTls>,
     run_out: Vec<RunsOut>,
+    /// Why the files with these stamps could not be loaded.
+    error: Option<String>,
 }
 
 /// The expiry of a certificate.
@@ -91,10 +93,16 @@ impl Certificates {
             return Ok(false);
         }
         let reloaded = self.reload();
-        if reloaded.is_err() {
-            self.now.write().unwrap_or_else(PoisonError::into_inner).stamps = stamps;
+        if let Err(why) = &reloaded {
+            let mut now = self.now.write().unwrap_or_else(PoisonError::into_inner);
+            (now.stamps, now.error) = (stamps, Some(why.to_string()));
         }
         reloaded
+    }
+
+    /// Returns the error of the last [`Certificates::renew`], unless the files have been loaded since.
+    pub(crate) fn error(&self) -> Option<String> {
+        self.now(|now| now.error.clone())
     }
 
     /// Reads the files again, and says whether there are any.
@@ -126,7 +134,7 @@ impl Now {
             let at = own.into_iter().chain(vouched).min().map(|at| UNIX_EPOCH + Duration::from_secs(at.as_secs()));
             run_out.extend(at.map(|at| RunsOut { shown_to, path: path.clone(), at }));
         }
-        Ok(Self { stamps, clients, nodes, run_out })
+        Ok(Self { stamps, clients, nodes, run_out, error: None })
     }
 }
 
@@ -208,6 +216,11 @@ mod tests {
             let certificates = Certificates::new(&options).expect("they are sound");
             let [RunsOut { shown_to: "nodes", at, .. }] = certificates.run_out()[..] else { panic!("one is shown") };
             assert_eq!(since_1970(at), expected);
+
+            write(directory.path(), "node.pem", "half a file");
+            assert!(certificates.renew().is_err() && certificates.error().is_some());
+            write(directory.path(), "node.pem", &own);
+            assert!(certificates.reload().is_ok() && certificates.error().is_none(), "SIGHUP clears the error");
         }
     }
 

@@ -338,12 +338,7 @@ mod tests {
     #[test]
     fn what_is_written_before_and_after_the_first_large_value_is_there() {
         let folder = tempfile::tempdir().unwrap();
-        let values = [
-            vec![1; 10],
-            vec![2; crate::storage::engine::fjall::LARGE_BYTES + 1],
-            vec![3; 10],
-            vec![4; crate::storage::engine::fjall::LARGE_BYTES + 1],
-        ];
+        let values = [vec![1; 10], vec![2; super::LARGE_BYTES + 1], vec![3; 10], vec![4; super::LARGE_BYTES + 1]];
         let is_there = |engine: &dyn crate::storage::engine::Engine| {
             let mut all = values.iter().zip(b'K'..);
             assert!(all.all(|(value, key)| engine.get(&[key]).unwrap().as_ref() == Some(value)));

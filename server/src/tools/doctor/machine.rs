@@ -61,7 +61,7 @@ fn check_room(name: &str, directory: &Path, findings: &mut Findings) {
     let (free, all) = (room.f_bavail.saturating_mul(room.f_frsize), room.f_blocks.saturating_mul(room.f_frsize));
     let share = free as f64 / all.max(1) as f64;
     let text = format!(
-        "{} has {:.1} GiB free, {:.0} % of its disk, for {name}",
+        "{name}: {} has {:.1} GiB free, {:.0} % of its disk",
         directory.display(),
         free as f64 / f64::from(1 << 30),
         share * 100.0

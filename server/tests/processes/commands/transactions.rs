@@ -259,6 +259,6 @@ fn scripts_that_hand_the_server_thousands_of_things_are_refused() {
     let long = "local s,t=('x'):rep(2^24),{} for i=1,7000 do t[i]=s end return redis.call('SADD',KEYS[1],unpack(t))";
     assert!(client.call(&["EVAL", long, "1", "k"]).contains("a script may use 67108864 bytes"));
     let library = "#!lua name=many\nfor i=1,9000 do redis.register_function('f'..i,function() end) end";
-    assert!(client.call(&["FUNCTION", "LOAD", library]).contains("up to 1000 functions"));
+    assert!(client.call(&["FUNCTION", "LOAD", library]).contains("at most 1000 functions"));
     assert_eq!(client.run("PING"), "PONG");
 }

@@ -462,7 +462,7 @@ mod tests {
                 puts.iter().map(|(key, value)| (&key[..], Some(&value[..]))).collect();
             written.extend(removals.iter().map(|key| (&key[..], None)));
             let group = encode(number, 7, &written);
-            let value = |at: u32, len: u32| (len != crate::storage::engine::fjall::hot_records::REMOVED).then(|| &group[at as usize..at as usize + value_len(len)]);
+            let value = |at: u32, len: u32| (len != super::REMOVED).then(|| &group[at as usize..at as usize + value_len(len)]);
             is_whole(number, &group) && edits(&group).map(|(key, at, len)| (key, value(at, len))).eq(written)
         }
 
@@ -492,12 +492,9 @@ mod tests {
         }
         let groups: Vec<_> = tree.iter().filter(|(key, _)| is_group(key)).collect();
         let last = groups.last().map(|(key, group)| (key.as_slice(), group.as_slice()));
-        let oldest = crate::storage::engine::fjall::hot_records::oldest_of(last).unwrap();
-        assert!(
-            oldest > crate::storage::engine::fjall::hot_records::group_key(40) && oldest <= *groups[0].0,
-            "{oldest:?}"
-        );
-        assert_eq!(crate::storage::engine::fjall::hot_records::oldest_of(None), None);
+        let oldest = super::oldest_of(last).unwrap();
+        assert!(oldest > super::group_key(40) && oldest <= *groups[0].0, "{oldest:?}");
+        assert_eq!(super::oldest_of(None), None);
     }
 
     #[test]

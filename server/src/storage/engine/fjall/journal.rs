@@ -305,9 +305,9 @@ fn journals_in(records: &Path) -> Result<Vec<(u64, PathBuf)>, EngineError> {
 mod tests {
     use std::path::Path;
 
+    use super::format::{SEQNO, batch_at};
     use super::{Journals, used_bytes};
     use crate::storage::engine::batch_number::Note;
-    use crate::storage::engine::fjall::journal::format::{SEQNO, batch_at};
     use crate::storage::engine::high_water::Entry;
     use crate::storage::engine::{Engine as _, EngineKind, Loss, Sync, open, open_raw};
 
