@@ -2,6 +2,8 @@
 
 pub(crate) mod claims;
 
+use std::collections::BTreeMap;
+
 use crdt::Content;
 use serde::{Deserialize, Serialize};
 
@@ -146,6 +148,11 @@ pub struct KeyState {
 }
 
 impl KeyState {
+    /// Indexes the cells, for a merge that looks up each of its own.
+    pub(crate) fn by_id(&self) -> BTreeMap<&CellId, &CellState> {
+        self.cells.iter().map(|(id, state)| (id, state)).collect()
+    }
+
     fn is_sound(&self) -> bool {
         let mut live = self.cells.iter().flat_map(|(_, cell)| cell.live.iter());
         live.all(|(dot, entry)| is_valid_entry(dot, entry)) && self.events.iter().all(|(dot, _)| is_event(dot))

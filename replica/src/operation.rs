@@ -441,7 +441,13 @@ impl Found {
         self.kind.into_iter().chain(CellKind::COLLECTIONS.into_iter().filter(is_hidden))
     }
 
-    /// Returns the state of a cell.
+    /// Indexes the cells, to look up many of them.
+    #[must_use]
+    pub fn by_id(&self) -> std::collections::BTreeMap<&CellId, &CellState> {
+        self.cells.iter().map(|(id, state)| (id, state)).collect()
+    }
+
+    /// Returns the state of a cell. O(cells); see [`Found::by_id`].
     #[must_use]
     pub fn cell(&self, id: &CellId) -> Option<&CellState> {
         self.cells.iter().find(|(cell, _)| cell == id).map(|(_, state)| state)

@@ -14,6 +14,7 @@
 mod actor_table_recovery;
 mod bounds_cache;
 mod cells;
+mod cursor;
 mod damaged;
 mod expiry;
 mod expiry_index;

@@ -33,6 +33,15 @@ pub trait Store {
     /// # Errors
     /// As [`Store::scan`].
     fn scan_back(&self, prefix: &[u8], before: Option<&[u8]>, visit: &mut Visit<'_>) -> Result<(), StoreError>;
+
+    /// Visits the records with the given prefix as [`Store::scan`] does, but bypasses any cache of scans. The scrub
+    /// uses it to find damage.
+    ///
+    /// # Errors
+    /// As [`Store::scan`].
+    fn scan_uncached(&self, prefix: &[u8], visit: &mut Visit<'_>) -> Result<(), StoreError> {
+        self.scan(prefix, prefix, visit)
+    }
 }
 
 /// Called with each record of a scan.
@@ -147,10 +156,19 @@ impl<'s> Txn<'s> {
 
     /// As [`Store::scan`], with the event's own edits merged in.
     pub(crate) fn scan(&self, prefix: &[u8], from: &[u8], visit: &mut Visit<'_>) -> Result<(), StoreError> {
-        let from_either = (Bound::Included(from.max(prefix)), Bound::Unbounded);
-        let own = self.edits.range::<[u8], _>(from_either).take_while(|(key, _)| key.starts_with(prefix));
-        let own = own.map(|(key, edit)| (key.as_slice(), edit.as_deref()));
-        merge_scan(own, Ordering::Less, visit, |visit| self.store.scan(prefix, from, visit))
+        merge_scan(self.edits_from(prefix, from), Ordering::Less, visit, |visit| self.store.scan(prefix, from, visit))
+    }
+
+    /// As [`Store::scan_uncached`], with the event's own edits merged in.
+    pub(crate) fn scan_uncached(&self, prefix: &[u8], visit: &mut Visit<'_>) -> Result<(), StoreError> {
+        merge_scan(self.edits_from(prefix, prefix), Ordering::Less, visit, |visit| {
+            self.store.scan_uncached(prefix, visit)
+        })
+    }
+
+    fn edits_from<'t>(&'t self, prefix: &'t [u8], from: &[u8]) -> impl Iterator<Item = (&'t [u8], Option<&'t [u8]>)> {
+        let own = self.edits.range::<[u8], _>((Bound::Included(from.max(prefix)), Bound::Unbounded));
+        own.take_while(move |(key, _)| key.starts_with(prefix)).map(|(key, edit)| (key.as_slice(), edit.as_deref()))
     }
 
     /// As [`Store::scan_back`], with the event's own edits merged in.

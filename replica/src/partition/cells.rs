@@ -8,6 +8,7 @@ use crate::id::Dot;
 use crate::model::place::{self, CellId, CellKind};
 use crate::pack::key;
 use crate::partition::Partition;
+use crate::partition::cursor::{Cells, Listed};
 use crate::partition::expiry::Ttls;
 use crate::partition::rank_index::Stand;
 use crate::record::{self, CellState, KeyRecord};
@@ -66,14 +67,16 @@ impl Partition {
     /// Opens a key. The inner error means that its record does not decode.
     pub(super) fn opened(&self, txn: &Txn<'_>, key: &[u8]) -> Result<Result<OpenKey, StoreError>, StoreError> {
         let path = record::key_record(self.id, key);
-        let stored = txn.get(&path)?;
-        let bytes = stored.as_ref().map_or(0, |record| size_of(&path, record));
-        let record = stored.map(|bytes| key::unpack(&bytes, &self.names)).transpose();
-        Ok(record.map(|record| {
-            let (stored, record) = (record.is_some(), record.unwrap_or_default());
-            let (was_present, digest) = (record.is_present(), record.digest);
-            OpenKey { key: key.to_vec(), was_present, digest, record, stored, grown: -bytes, is_lost: false }
-        }))
+        Ok(self.open_record(key, &path, txn.get(&path)?.as_deref()))
+    }
+
+    /// Opens a key whose record has been read.
+    pub(super) fn open_record(&self, key: &[u8], path: &[u8], stored: Option<&[u8]>) -> Result<OpenKey, StoreError> {
+        let bytes = stored.map_or(0, |record| size_of(path, record));
+        let record = stored.map(|bytes| key::unpack(bytes, &self.names)).transpose()?;
+        let (stored, record) = (record.is_some(), record.unwrap_or_default());
+        let (was_present, digest) = (record.is_present(), record.digest);
+        Ok(OpenKey { key: key.to_vec(), was_present, digest, record, stored, grown: -bytes, is_lost: false })
     }
 
     pub(crate) fn close(&mut self, txn: &mut Txn<'_>, mut open: OpenKey) {
@@ -107,18 +110,39 @@ impl Partition {
         open: &OpenKey,
         id: &CellId,
     ) -> Result<Option<(CellState, i64)>, StoreError> {
+        self.decode_cell(txn, open, id, None)
+    }
+
+    /// As [`Partition::stored_cell`], without a lookup if the record is given.
+    fn decode_cell(
+        &self,
+        txn: &Txn<'_>,
+        open: &OpenKey,
+        id: &CellId,
+        record: Option<Vec<u8>>,
+    ) -> Result<Option<(CellState, i64)>, StoreError> {
         if id.kind == CellKind::Deadline && !open.record.has_deadline {
             return Ok(None);
         }
         let path = record::cell(self.id, &open.key, id);
-        let Some(record) = txn.get(&path)? else { return Ok(None) };
+        let Some(record) = record.map_or_else(|| txn.get(&path), |record| Ok(Some(record)))? else { return Ok(None) };
         Ok(Some((key::unpack_cell(&record, &self.names)?, size_of(&path, &record))))
     }
 
     pub(crate) fn load_cell(&self, txn: &Txn<'_>, open: &OpenKey, id: CellId) -> Result<OpenCell, StoreError> {
+        self.load_listed(txn, open, (id, None))
+    }
+
+    /// Loads a cell that a [`Cells`] cursor has listed.
+    pub(super) fn load_listed(
+        &self,
+        txn: &Txn<'_>,
+        open: &OpenKey,
+        (id, record): Listed,
+    ) -> Result<OpenCell, StoreError> {
         let stored = match id.kind {
             CellKind::Value => Some((open.record.value.clone(), 0)),
-            _ => self.stored_cell(txn, open, &id)?,
+            _ => self.decode_cell(txn, open, &id, record)?,
         };
         let (stored, (state, bytes)) = (stored.is_some(), stored.unwrap_or_default());
         let (was_present, digest) = (crdt::reading::is_present(&state.live), place::of_cell(&id, &state.live));
@@ -171,38 +195,11 @@ impl Partition {
 
     /// The ids of all stored cells of a key, the value's first if it has anything.
     pub(crate) fn cell_ids(&self, txn: &Txn<'_>, open: &OpenKey) -> Result<Vec<CellId>, StoreError> {
-        let mut ids = Vec::new();
-        self.visit_cell_ids(txn, open, &mut |id| {
+        let (mut cells, mut ids) = (Cells::new(self.id, open), Vec::new());
+        while let Some((id, _)) = cells.next(txn)? {
             ids.push(id);
-            ControlFlow::Continue(())
-        })?;
+        }
         Ok(ids)
-    }
-
-    /// Visits the ids that [`Partition::cell_ids`] gives, until `visit` breaks.
-    pub(super) fn visit_cell_ids(
-        &self,
-        txn: &Txn<'_>,
-        open: &OpenKey,
-        visit: &mut dyn FnMut(CellId) -> ControlFlow<()>,
-    ) -> Result<(), StoreError> {
-        if (!open.record.value.is_nothing() && visit(CellId::value()).is_break()) || open.record.cells == 0 {
-            return Ok(());
-        }
-        if open.record.cells == 1 && open.record.has_deadline {
-            // Most expiring keys have no other cell, and the scan would be most of the cost of removing them.
-            let _ = visit(CellId::deadline());
-            return Ok(());
-        }
-        let (prefix, mut damaged) = (record::cells(self.id, &open.key), None);
-        txn.scan(&prefix, &prefix, &mut |path, _| match record::cell_in(path) {
-            Ok(id) => visit(id),
-            Err(error) => {
-                damaged = Some(error);
-                ControlFlow::Break(())
-            }
-        })?;
-        damaged.map_or(Ok(()), Err)
     }
 
     /// The keys that have any record, in the partition's order.

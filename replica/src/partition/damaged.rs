@@ -87,8 +87,7 @@ impl Partition {
     /// Reads all cells of a key that have records of their own. O(cells).
     pub(super) fn recount(&self, txn: &Txn<'_>, key: &[u8]) -> Result<Recount, StoreError> {
         let (mut actual, mut bytes, mut broken) = (KeyRecord::default(), 0, Vec::new());
-        let prefix = record::cells(self.id, key);
-        txn.scan(&prefix, &prefix, &mut |path, record| {
+        txn.scan_uncached(&record::cells(self.id, key), &mut |path, record| {
             bytes += (path.len() + record.len()) as u64;
             actual.cells += 1;
             match record::cell_in(path).and_then(|id| Ok((id, key::unpack_cell(record, &self.names)?))) {

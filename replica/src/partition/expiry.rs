@@ -1,13 +1,13 @@
 //! Hides expired entries from reads. They stay in the records until a write or a sweep removes them.
 
 use std::collections::HashMap;
-use std::ops::ControlFlow;
 
 use crdt::reading;
 
 use crate::error::StoreError;
 use crate::id::Actor;
 use crate::model::place::{CellId, CellKind};
+use crate::partition::cursor::Cells;
 use crate::partition::{OpenKey, Partition};
 use crate::record::CellState;
 use crate::store::Txn;
@@ -58,32 +58,23 @@ impl Partition {
         if let Some((_, known)) = self.verdicts.borrow().0.get(&open.key).filter(|(of, _)| *of == state) {
             return Ok(*known);
         }
-        let (mut has_expired, mut has_survivor, mut failed) = (false, false, None);
-        self.visit_cell_ids(txn, open, &mut |id| {
-            if id.kind == CellKind::Deadline {
-                return ControlFlow::Continue(());
+        let (mut has_expired, mut has_survivor, mut cells) = (false, false, Cells::new(self.id, open));
+        while !(has_expired && has_survivor)
+            && let Some(listed) = cells.next(txn)?
+        {
+            if listed.0.kind != CellKind::Deadline {
+                let mut cell = self.load_listed(txn, open, listed)?;
+                let expired = ttls.expired_in(&cell.state.live, cell.id.kind == CellKind::Value, now_ms);
+                cell.state.live.retain(|dot, _| expired.binary_search(dot).is_err());
+                has_expired |= !expired.is_empty();
+                has_survivor |= reading::is_present(&cell.state.live);
             }
-            match self.load_cell(txn, open, id) {
-                Ok(mut cell) => {
-                    let expired = ttls.expired_in(&cell.state.live, cell.id.kind == CellKind::Value, now_ms);
-                    cell.state.live.retain(|dot, _| expired.binary_search(dot).is_err());
-                    has_expired |= !expired.is_empty();
-                    has_survivor |= reading::is_present(&cell.state.live);
-                }
-                Err(error) => failed = Some(error),
-            }
-            if (has_expired && has_survivor) || failed.is_some() {
-                ControlFlow::Break(())
-            } else {
-                ControlFlow::Continue(())
-            }
-        })?;
+        }
         let verdict = match (has_expired, has_survivor) {
             (false, _) => Expired::Nothing,
             (true, true) => Expired::Part,
             (true, false) => Expired::All,
         };
-        failed.map_or(Ok(()), Err)?;
         self.keep_verdict(open, state.1, verdict);
         Ok(verdict)
     }

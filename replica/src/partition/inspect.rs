@@ -12,6 +12,7 @@ use crate::message::KeyState;
 use crate::model::place::{self, CellId, CellKind, Counts};
 use crate::operation::{ByteString, CELL_BYTES, Failure, Found, OwnerReport, Read, places};
 use crate::pack::key;
+use crate::partition::cursor::Cells;
 use crate::partition::expiry::{Expired, Ttls, hide};
 use crate::partition::meter::Meter;
 use crate::partition::{OpenKey, Partition, Start};
@@ -45,15 +46,14 @@ pub(crate) struct KeyView {
 impl KeyView {
     /// Merges another replica's view of the same cells.
     pub(crate) fn join(&mut self, other: &KeyState, clock: &Context) {
+        let mut pairs: BTreeMap<CellId, (CellState, Option<&CellState>)> =
+            std::mem::take(&mut self.state.cells).into_iter().map(|(id, own)| (id, (own, None))).collect();
+        for (id, theirs) in &other.cells {
+            pairs.entry(id.clone()).or_default().1.get_or_insert(theirs);
+        }
         let nothing = CellState::default();
-        let ids = self.state.cells.iter().chain(&other.cells).map(|(id, _)| id.clone());
-        let ids: std::collections::BTreeSet<CellId> = ids.collect();
-        let find = |cells: &[(CellId, CellState)], id: &CellId| {
-            cells.iter().find(|(cell, _)| cell == id).map(|(_, s)| s.clone())
-        };
-        let joined = ids.into_iter().map(|id| {
-            let mut own = find(&self.state.cells, &id).unwrap_or_default();
-            let theirs = find(&other.cells, &id).unwrap_or_else(|| nothing.clone());
+        let joined = pairs.into_iter().map(|(id, (mut own, theirs))| {
+            let theirs = theirs.unwrap_or(&nothing);
             let ours = [&self.clock, &self.state.residual, &own.residual.clone()];
             // If one dot has two payloads, the local one stays. Replication reports the conflict.
             let _ = own.live.join(&ours[..], &theirs.live, &[clock, &other.residual, &theirs.residual][..]);
@@ -110,23 +110,24 @@ fn with_deadline(mut ids: Vec<CellId>, open: &OpenKey) -> Vec<CellId> {
     ids
 }
 
-/// The cells that a read will load. It stops growing when the request is over its memory limit.
+/// The cells of a read, with their states where a scan has loaded them. It stops growing when the request is over its
+/// memory limit.
 struct Selection<'m> {
-    ids: Vec<CellId>,
+    cells: Vec<(CellId, Option<CellState>)>,
     meter: &'m Meter,
 }
 
 impl Selection<'_> {
-    fn add(&mut self, id: CellId) -> ControlFlow<()> {
-        if self.meter.charge(CELL_BYTES + id.name.len()).is_err() {
+    fn add(&mut self, id: CellId, state: Option<CellState>) -> ControlFlow<()> {
+        if self.meter.charge(CELL_BYTES + id.name.len() + state.as_ref().map_or(0, CellState::value_bytes)).is_err() {
             return ControlFlow::Break(());
         }
-        self.ids.push(id);
+        self.cells.push((id, state));
         ControlFlow::Continue(())
     }
 
     fn extend(&mut self, mut ids: impl Iterator<Item = CellId>) {
-        let _ = ids.try_for_each(|id| self.add(id));
+        let _ = ids.try_for_each(|id| self.add(id, None));
     }
 }
 
@@ -206,20 +207,26 @@ impl Partition {
         // Counts and ranks cover all stored cells, so a partly expired key is loaded whole.
         let unlimited = Meter::new(usize::MAX);
         let (loaded, loading) = if expired == Expired::Part { (&Read::All, &unlimited) } else { (read, meter) };
-        let mut ids = Selection { ids: Vec::new(), meter: loading };
-        self.select(txn, &open, loaded, &mut ids)?;
+        let mut selection = Selection { cells: Vec::new(), meter: loading };
+        self.select(txn, &open, loaded, &mut selection)?;
         loading.charge(0)?;
-        let mut cells = Vec::with_capacity(ids.ids.len());
+        let mut selected = selection.cells;
+        if open.record.has_deadline && !selected.iter().any(|(id, _)| id.kind == CellKind::Deadline) {
+            selected.push((CellId::deadline(), None));
+        }
+        let mut cells = Vec::with_capacity(selected.len());
         let value = reading::is_present(&open.record.value.live);
         let deadline_ms = ttls.and_then(|ttls| ttls.shown_ms(&open.record.value.live, now_ms));
-        for id in with_deadline(ids.ids, &open) {
-            let state = match id.kind {
-                CellKind::Value => std::mem::take(&mut open.record.value),
-                CellKind::Deadline => ttl_cell.take().unwrap_or_default(),
-                _ => self.stored_cell(txn, &open, &id)?.unwrap_or_default().0,
+        for (id, scanned) in selected {
+            let is_charged = scanned.is_some();
+            let state = match (scanned, id.kind) {
+                (Some(state), _) => state,
+                (None, CellKind::Value) => std::mem::take(&mut open.record.value),
+                (None, CellKind::Deadline) => ttl_cell.take().unwrap_or_default(),
+                (None, _) => self.stored_cell(txn, &open, &id)?.unwrap_or_default().0,
             };
             if !state.is_nothing() {
-                loading.charge(state.value_bytes())?;
+                loading.charge(if is_charged { 0 } else { state.value_bytes() })?;
                 cells.push((id, state));
             }
         }
@@ -240,7 +247,16 @@ impl Partition {
                 ids.extend(asked.iter().cloned());
                 Ok(())
             }
-            Read::All => self.visit_cell_ids(txn, open, &mut |id| ids.add(id)),
+            Read::All => {
+                let mut cells = Cells::new(self.id, open);
+                while let Some((id, record)) = cells.next(txn)? {
+                    let record = record.filter(|_| id.kind != CellKind::Deadline);
+                    if ids.add(id, record.map(|it| key::unpack_cell(&it, &self.names)).transpose()?).is_break() {
+                        break;
+                    }
+                }
+                Ok(())
+            }
             Read::Slice { kind, from, to } => {
                 let count = open.record.counts.of(*kind);
                 self.select_at(txn, key, *kind, count, places(count, *from, *to), ids)
@@ -253,13 +269,13 @@ impl Partition {
             }
             Read::Within { kind, from, below, count } => {
                 let start = from.as_ref().map_or(Start::First, |from| Start::From(&from.0));
-                self.walk(txn, key, *kind, start, &mut |name, _| {
+                self.walk(txn, key, *kind, start, &mut |name, state| {
                     if below.as_ref().is_some_and(|below| name >= below.0.as_slice())
-                        || ids.ids.len() as u64 >= u64::from(*count)
+                        || ids.cells.len() as u64 >= u64::from(*count)
                     {
                         return ControlFlow::Break(());
                     }
-                    ids.add(CellId { kind: *kind, name: name.to_vec() })
+                    ids.add(CellId { kind: *kind, name: name.to_vec() }, Some(state.clone()))
                 })
             }
             Read::After { kind, name, count } => {
@@ -313,15 +329,15 @@ impl Partition {
             return Ok(());
         }
         let mut step = 0;
-        self.walk(txn, key, kind, start, &mut |name, _| {
+        self.walk(txn, key, kind, start, &mut |name, state| {
             step += 1;
             if step > steps.start {
-                ids.add(CellId { kind, name: name.to_vec() })?;
+                ids.add(CellId { kind, name: name.to_vec() }, Some(state.clone()))?;
             }
             if step == steps.end { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
         })?;
         if matches!(start, Start::Last | Start::Before(_)) {
-            ids.ids.reverse();
+            ids.cells.reverse();
         }
         Ok(())
     }

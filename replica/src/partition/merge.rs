@@ -7,8 +7,10 @@ use crate::error::StoreError;
 use crate::id::{Cell, Dot, Entry};
 use crate::message::{Change, KeyState};
 use crate::model::place::{CellId, Place};
+use crate::partition::cursor::{Cells, Records};
 use crate::partition::ttl::remembers_expiry;
 use crate::partition::{OpenCell, OpenKey, Partition};
+use crate::record;
 use crate::record::CellState;
 use crate::store::Txn;
 
@@ -122,26 +124,31 @@ impl Partition {
         open: &mut OpenKey,
         seen: &Context,
     ) -> Result<(), StoreError> {
-        for id in self.cell_ids(txn, open)? {
-            let mut cell = self.load_lossy(txn, open, id)?;
-            cell.state.live.discard(seen);
-            self.store_cell(txn, open, cell);
-        }
+        self.discard_in_cells(txn, open, seen)?;
         open.record.residual.union(&self.meta.clock.lacking(seen));
         Ok(())
     }
 
     pub(crate) fn remove_everything(&mut self, txn: &mut Txn<'_>, seen: &Context) -> Result<(), StoreError> {
-        for key in self.keys(txn)? {
-            let mut open = self.open_lossy(txn, &key)?;
-            for id in self.cell_ids(txn, &open)? {
-                let mut cell = self.load_lossy(txn, &open, id)?;
-                cell.state.live.discard(seen);
-                self.store_cell(txn, &mut open, cell);
-            }
+        let mut keys = Records::new(record::keys(self.id));
+        while let Some((path, stored)) = keys.next(txn)? {
+            let key = record::key_in(&path)?;
+            let mut open = self.open_record(key, &path, Some(&stored)).or_else(|_| self.open_lossy(txn, key))?;
+            self.discard_in_cells(txn, &mut open, seen)?;
             self.close(txn, open);
         }
         self.meta.residual.union(&self.meta.clock.lacking(seen));
+        Ok(())
+    }
+
+    fn discard_in_cells(&mut self, txn: &mut Txn<'_>, open: &mut OpenKey, seen: &Context) -> Result<(), StoreError> {
+        let mut cells = Cells::new(self.id, open);
+        while let Some(listed) = cells.next(txn)? {
+            let id = listed.0.clone();
+            let mut cell = self.load_listed(txn, open, listed).or_else(|_| self.load_lossy(txn, open, id))?;
+            cell.state.live.discard(seen);
+            self.store_cell(txn, open, cell);
+        }
         Ok(())
     }
 
@@ -193,7 +200,8 @@ impl Partition {
         let nothing = CellState::default();
         let listed: Vec<_> = key.cells.iter().map(|(id, state)| (id.clone(), state)).collect();
         let unlisted = if key.whole { self.cell_ids(txn, &open)? } else { Vec::new() };
-        let unlisted = unlisted.into_iter().filter(|id| !key.cells.iter().any(|(cell, _)| cell == id));
+        let by_id = key.by_id();
+        let unlisted = unlisted.into_iter().filter(|id| !by_id.contains_key(id));
         let all: Vec<_> = listed.into_iter().chain(unlisted.map(|id| (id, &nothing))).collect();
         let live: Context = key.cells.iter().flat_map(|(_, state)| state.live.dots().copied()).collect();
         let mut removed = self.meta.clock.lacking(clock).minus(&live);

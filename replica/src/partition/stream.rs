@@ -6,7 +6,7 @@
 //! added to the clock only when the stream ends. Stream state is in memory only. After a crash the stream restarts, and
 //! cells merged so far are merely ahead of the clock.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
 
 use crate::context::Context;
@@ -243,17 +243,18 @@ impl Partition {
         let mut counted = self.meta.clock.clone();
         self.inbound.iter().filter(|it| !it.has_fallen_behind).for_each(|inbound| counted.union(&inbound.floor));
         let ahead = counted.lacking(&range.clock);
+        let by_key: BTreeMap<&[u8], &KeyState> = range.keys.iter().map(|state| (&state.key.0[..], state)).collect();
         for key in self.keys_in(txn, range)? {
             let mut open = self.open_lossy(txn, &key)?;
-            let listed = range.keys.iter().find(|state| state.key.0 == key);
+            let listed = by_key.get(key.as_slice()).copied();
+            let by_id = listed.map(KeyState::by_id).unwrap_or_default();
             let key_residual = listed.map_or(&no_context, |state| &state.residual);
             let own = self.cell_ids(txn, &open)?.into_iter().filter(|id| self.is_in(range, &key, id));
             let mut ids: BTreeSet<CellId> = own.collect();
-            ids.extend(listed.into_iter().flat_map(|state| state.cells.iter().map(|(id, _)| id.clone())));
+            ids.extend(by_id.keys().copied().cloned());
             for id in ids {
-                let state = listed.and_then(|state| state.cells.iter().find(|(cell, _)| *cell == id));
                 let (live, residual) =
-                    state.map_or((&no_cell, &no_context), |(_, state)| (&state.live, &state.residual));
+                    by_id.get(&id).map_or((&no_cell, &no_context), |state| (&state.live, &state.residual));
                 let theirs = [&range.clock, &range.residual, key_residual, residual];
                 // A new dot may have replaced some of those, which another owner may still show or send late.
                 let is_new = !ahead.is_empty() && live.dots().any(|dot| ahead.contains(dot));

@@ -147,8 +147,8 @@ impl Partition {
                 joined.add(self.join_cell(txn, &mut open, id, &state.live, &theirs, &keep)?);
             }
             if key.whole {
-                let unlisted = self.cell_ids(txn, &open)?;
-                for id in unlisted.into_iter().filter(|id| !key.cells.iter().any(|(cell, _)| cell == id)) {
+                let (unlisted, by_id) = (self.cell_ids(txn, &open)?, key.by_id());
+                for id in unlisted.into_iter().filter(|id| !by_id.contains_key(id)) {
                     let theirs = [clock, residual, &key.residual];
                     let nothing = CellState::default();
                     joined.add(self.join_cell(txn, &mut open, &id, &nothing.live, &theirs, &[residual])?);

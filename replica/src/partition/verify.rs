@@ -21,7 +21,7 @@ use crate::operation::ByteString;
 use crate::pack::key;
 use crate::partition::damaged::Recount;
 use crate::partition::{Joined, OpenKey, Partition};
-use crate::record::{self, CellState, KeyHash, KeyRecord};
+use crate::record::{self, KeyHash, KeyRecord};
 use crate::store::Txn;
 
 /// The scrub's fixed charge per key, for the cost of looking it up. With a budget of bytes alone, one step could read
@@ -376,7 +376,7 @@ impl Partition {
         // Their clock, which excludes the events minted below.
         let clock = self.meta.clock.clone();
         let mut open = self.open_lossy(txn, &key)?;
-        let theirs_by_id: BTreeMap<&CellId, &CellState> = theirs.cells.iter().map(|(id, state)| (id, state)).collect();
+        let theirs_by_id = theirs.by_id();
         let mut ids: BTreeSet<CellId> = self.cell_ids(txn, &open)?.into_iter().collect();
         ids.extend(theirs.cells.iter().map(|(id, _)| id.clone()));
         for id in ids {

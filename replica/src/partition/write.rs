@@ -10,11 +10,12 @@ use crate::id::{Actor, Dot, Entry, Seen};
 use crate::message::Change;
 use crate::model::place::{CellId, CellKind, Place};
 use crate::operation::{ByteString, Failure, Observed, Write, Written};
+use crate::partition::cursor::{Cells, Records};
 use crate::partition::noted::{Noted, Notes};
 use crate::partition::procedure::Procedures;
 use crate::partition::rank_index::Stand;
 use crate::partition::{Keys, OpenCell, OpenKey, Partition};
-use crate::record::value_bytes;
+use crate::record::{self, value_bytes};
 use crate::store::Txn;
 
 /// The content that a write puts in place of the dots it has seen.
@@ -417,16 +418,17 @@ impl Partition {
         writing.written.changed = self.meta.live_keys;
         let mut seen = self.meta.clock.clone();
         seen.union(&self.meta.residual);
-        let mut resets = Vec::new();
-        for key in self.keys(txn)? {
-            let open = self.open(txn, &key)?;
-            resets.push((key, self.see_cells(txn, &open, &Put::Nothing, &mut seen)?));
+        let (mut keys, mut resets) = (Records::new(record::keys(self.id)), Vec::new());
+        while let Some((path, stored)) = keys.next(txn)? {
+            let open = self.open_record(record::key_in(&path)?, &path, Some(&stored))?;
+            let of_key = self.see_cells(txn, &open, &Put::Nothing, &mut seen)?;
+            resets.extend((!of_key.is_empty()).then_some((open.key, of_key)));
         }
         let change = Change { place: Place::Partition, dot: self.mint(), entry: None, seen };
         self.remove_everything(txn, &change.seen)?;
         self.add_to_clock(txn, change.dot, &change.place);
         writing.own(change);
-        for (key, resets) in resets.into_iter().filter(|(_, resets)| !resets.is_empty()) {
+        for (key, resets) in resets {
             let mut open = self.open(txn, &key)?;
             self.put_resets(txn, &mut open, resets, writing)?;
             self.close(txn, open);
@@ -444,9 +446,9 @@ impl Partition {
         put: &Put<'_>,
         seen: &mut Context,
     ) -> Result<Vec<(CellId, Vec<Seen>)>, StoreError> {
-        let mut resets = Vec::new();
-        for id in self.cell_ids(txn, open)? {
-            let cell = self.load_cell(txn, open, id)?;
+        let (mut cells, mut resets) = (Cells::new(self.id, open), Vec::new());
+        while let Some(listed) = cells.next(txn)? {
+            let cell = self.load_listed(txn, open, listed)?;
             seen.extend(cell.state.live.dots().copied());
             if let Some(Content::Reset { seen }) = self.content(&cell, seen, put, &[]) {
                 resets.push((cell.id, seen));

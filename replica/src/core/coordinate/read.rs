@@ -343,8 +343,9 @@ fn is_known_in_part(read: &Read, found: &Found, receipt: &Receipt) -> bool {
     if receipt.nodes(Part::Owner).next().is_some() {
         return false;
     }
+    let cells = found.by_id();
     let is_whole = |id: &CellId| {
-        let cell = found.cell(id).map(|cell| &cell.live).filter(|live| crdt::reading::is_present(live));
+        let cell = cells.get(id).map(|cell| &cell.live).filter(|live| crdt::reading::is_present(live));
         cell.is_some_and(|live| !live.iter().any(|(dot, entry)| number::is_increment(dot, entry)))
     };
     match read {

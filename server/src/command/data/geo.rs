@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use replica::{Answer, ByteString, CellId, CellKind, Found, Keys, Operation, Read};
+use replica::{Answer, ByteString, CellId, CellKind, CellState, Found, Keys, Operation, Read};
 
 use crate::acl::Access;
 use crate::command::data::sorted::{put, zadd, zadd_on_coordinator};
@@ -143,12 +143,13 @@ fn of_members(
     wanted.sort();
     wanted.dedup();
     read_kind(session, node, arguments.get(1), Read::Cells(wanted), CellKind::Score, move |found| {
-        tell(cells.iter().map(|cell| place_of(&found, cell)).collect())
+        let found = found.by_id();
+        tell(cells.iter().map(|cell| place_of(found.get(cell)?)).collect())
     })
 }
 
-fn place_of(found: &Found, cell: &CellId) -> Option<Place> {
-    found.cell(cell).and_then(|state| score_of(&state.live)).map(Place::of_score)
+fn place_of(cell: &CellState) -> Option<Place> {
+    score_of(&cell.live).map(Place::of_score)
 }
 
 /// A coordinate in the digits that Redis gives it.
@@ -372,7 +373,9 @@ impl Search {
         }
         let middle = match &self.middle {
             Middle::Place(place) => *place,
-            Middle::Member(member) => place_of(found, &CellId::score(member.clone()))
+            Middle::Member(member) => found
+                .cell(&CellId::score(member.clone()))
+                .and_then(place_of)
                 .ok_or_else(|| Reply::error("ERR could not decode requested zset member"))?,
         };
         let hit = |(member, score): (&[u8], f64)| {

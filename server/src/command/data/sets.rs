@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use crdt::reading;
-use replica::{Answer, ByteString, CellId, CellKind, Found, Keys, Operation, Read, Write};
+use replica::{Answer, ByteString, CellId, CellKind, CellState, Found, Keys, Operation, Read, Write};
 
 use crate::acl::Access;
 use crate::command::data::scan::{Collection, scan};
@@ -122,8 +122,8 @@ fn smembers(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) 
     read_kind(session, node, arguments.get(1), Read::All, CellKind::Member, |found| Reply::set(members(&found)))
 }
 
-fn is_member(found: &Found, member: &CellId) -> Reply {
-    Reply::Integer(found.cell(member).is_some_and(|state| reading::is_present(&state.live)).into())
+fn is_member(cell: Option<&CellState>) -> Reply {
+    Reply::Integer(cell.is_some_and(|state| reading::is_present(&state.live)).into())
 }
 
 fn sismember(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
@@ -132,7 +132,7 @@ fn sismember(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>)
     }
     let member = CellId::member(arguments.get(2));
     let what = Read::Cells(vec![member.clone()]);
-    read_kind(session, node, arguments.get(1), what, CellKind::Member, move |found| is_member(&found, &member))
+    read_kind(session, node, arguments.get(1), what, CellKind::Member, move |found| is_member(found.cell(&member)))
 }
 
 fn smismember(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
@@ -142,7 +142,8 @@ fn smismember(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>
     };
     let what = Read::Cells(members.iter().cloned().collect::<BTreeSet<_>>().into_iter().collect());
     read_kind(session, node, arguments.get(1), what, CellKind::Member, move |found| {
-        Reply::Array(members.iter().map(|member| is_member(&found, member)).collect())
+        let cells = found.by_id();
+        Reply::Array(members.iter().map(|member| is_member(cells.get(member).copied())).collect())
     })
 }
 

@@ -434,7 +434,8 @@ fn scores(
     asked.sort_unstable();
     asked.dedup();
     read_kind(session, node, arguments.get(1), Read::Cells(asked), CellKind::Score, move |found| {
-        reply(members.iter().map(|member| found.cell(member).and_then(|state| score_of(&state.live))).collect())
+        let cells = found.by_id();
+        reply(members.iter().map(|member| cells.get(member).and_then(|state| score_of(&state.live))).collect())
     })
 }
 

@@ -271,8 +271,8 @@ const MUTANTS: &[Mutant] = &[
     Mutant {
         name: "a clear takes for seen what the removal of one key had seen",
         file: "replica/src/partition/write.rs",
-        guard: "            let open = self.open(txn, &key)?;\n            resets.push",
-        instead: "            let open = self.open(txn, &key)?;\n            seen.union(&open.record.residual);\n            resets.push",
+        guard: "            resets.extend((!of_key",
+        instead: "            seen.union(&open.record.residual);\n            resets.extend((!of_key",
         world: JOIN,
     },
     Mutant {

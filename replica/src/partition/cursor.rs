@@ -1,0 +1,107 @@
+//! Cursors over stored records. They scan a page at a time, which is several times cheaper than a lookup per record,
+//! and leave the transaction free in between, so that the caller can edit the record that it was just given.
+
+use std::ops::ControlFlow;
+
+use crate::error::StoreError;
+use crate::id::PartitionId;
+use crate::model::place::CellId;
+use crate::partition::OpenKey;
+use crate::record;
+use crate::store::Txn;
+
+/// A page ends once it is this large, counting `RECORD_BYTES` extra for each record.
+const PAGE_BYTES: usize = 512 * 1024;
+const RECORD_BYTES: usize = 64;
+
+/// A record's path and contents.
+type Record = (Vec<u8>, Vec<u8>);
+
+/// The records with a prefix, in order.
+pub(super) struct Records {
+    prefix: Vec<u8>,
+    page: std::vec::IntoIter<Record>,
+    /// The start of the next page, if there may be one.
+    from: Option<Vec<u8>>,
+}
+
+impl Records {
+    pub(super) fn new(prefix: Vec<u8>) -> Self {
+        Self { prefix, page: Vec::new().into_iter(), from: Some(Vec::new()) }
+    }
+
+    pub(super) fn next(&mut self, txn: &Txn<'_>) -> Result<Option<Record>, StoreError> {
+        if self.page.len() == 0
+            && let Some(from) = self.from.take()
+        {
+            let (mut page, mut bytes) = (Vec::new(), 0);
+            txn.scan(&self.prefix, (&from).max(&self.prefix), &mut |path, record| {
+                page.push((path.to_vec(), record.to_vec()));
+                bytes += RECORD_BYTES + path.len() + record.len();
+                if bytes < PAGE_BYTES {
+                    return ControlFlow::Continue(());
+                }
+                self.from = Some([path, &[0]].concat());
+                ControlFlow::Break(())
+            })?;
+            self.page = page.into_iter();
+        }
+        Ok(self.page.next())
+    }
+}
+
+/// A cell's id, and its record if a scan has read it.
+pub(super) type Listed = (CellId, Option<Vec<u8>>);
+
+/// The stored cells of a key, the value first if it has anything.
+pub(super) struct Cells {
+    value: Option<CellId>,
+    deadline: Option<CellId>,
+    records: Option<Records>,
+}
+
+impl Cells {
+    pub(super) fn new(partition: PartitionId, open: &OpenKey) -> Self {
+        // Most expiring keys have no other cell, and a scan would be most of the cost of removing them.
+        let has_only_ttl = open.record.cells == 1 && open.record.has_deadline;
+        let is_scanned = open.record.cells > 0 && !has_only_ttl;
+        Self {
+            value: (!open.record.value.is_nothing()).then(CellId::value),
+            deadline: has_only_ttl.then(CellId::deadline),
+            records: is_scanned.then(|| Records::new(record::cells(partition, &open.key))),
+        }
+    }
+
+    pub(super) fn next(&mut self, txn: &Txn<'_>) -> Result<Option<Listed>, StoreError> {
+        if let Some(id) = self.value.take().or_else(|| self.deadline.take()) {
+            return Ok(Some((id, None)));
+        }
+        let next = self.records.as_mut().map_or(Ok(None), |records| records.next(txn))?;
+        next.map(|(path, bytes)| Ok((record::cell_in(&path)?, Some(bytes)))).transpose()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{PAGE_BYTES, Records};
+    use crate::store::{Batch, BatchSeq, Edits, MemoryStore, Txn};
+
+    #[test]
+    fn a_cursor_gives_each_record_once_while_they_are_edited() {
+        for value_bytes in [0, PAGE_BYTES / 3, PAGE_BYTES] {
+            let inside: Vec<Vec<u8>> = (0..7).map(|zeros| [b"p".as_slice(), &vec![0; zeros]].concat()).collect();
+            let all = inside.iter().cloned().chain([b"o".to_vec(), b"q".to_vec()]);
+            let mut store = MemoryStore::new();
+            store.apply(&Batch {
+                seq: BatchSeq(1),
+                edits: all.map(|path| (path, Some(vec![1; value_bytes]))).collect(),
+            });
+            let (mut txn, mut records, mut given) = (Txn::new(&store, Edits::new()), Records::new(b"p".into()), vec![]);
+            while let Some((path, record)) = records.next(&txn).unwrap() {
+                given.push(path.clone());
+                if given.len() % 2 == 0 { txn.remove(path) } else { txn.put(path, record) }
+            }
+            assert_eq!(given, inside);
+        }
+    }
+}
