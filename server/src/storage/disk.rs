@@ -2,8 +2,9 @@
 //!
 //! The thread (`writer`) combines everything that arrived while it was busy into one batch and one sync (group commit).
 //! Each worker reads through a [`DiskView`], which shows its own writes at once, layered above the database until they
-//! are in it. A write-through cache of small records saves most database lookups.
+//! are in it. Write-through caches of small records and of scanned ranges save most database reads.
 
+mod range_cache;
 pub(crate) mod view;
 mod writer;
 

@@ -1,4 +1,4 @@
-//! A worker's view of the records: its own unwritten edits, above a record cache, above the engine.
+//! A worker's view of the records: its own unwritten edits, above the engine, with caches of records and of ranges.
 
 use std::cell::RefCell;
 use std::cmp::Ordering;
@@ -11,6 +11,7 @@ use std::sync::mpsc::{Sender, channel};
 use quick_cache::unsync::DefaultLifecycle;
 use replica::{Batch, BatchSeq, DAMAGED, Store, StoreError, Visit, merge_scan, prefix_end};
 
+use crate::storage::disk::range_cache::{Direction, RangeCache};
 use crate::storage::disk::{Disk, Edits, Job};
 use crate::storage::engine::{Engine, EngineError, KeyRange};
 
@@ -50,6 +51,11 @@ fn is_cached(key: &[u8]) -> bool {
     matches!(key.first(), Some(b'K' | b'C'))
 }
 
+/// Returns whether a prefix selects cells of one key: it is longer than `C` and a partition number.
+fn is_of_one_key(prefix: &[u8]) -> bool {
+    prefix.len() > 3 && prefix[0] == b'C'
+}
+
 /// A worker's staged edits, ready for the disk thread.
 #[must_use = "the pieces of a worker are submitted, all and in their order"]
 pub struct Piece {
@@ -75,6 +81,7 @@ pub struct DiskView {
     /// The pieces in flight, with their sizes.
     layers: VecDeque<(BatchSeq, Arc<Edits>, usize)>,
     cache: RefCell<Cache>,
+    ranges: RefCell<RangeCache>,
 }
 
 impl DiskView {
@@ -83,6 +90,9 @@ impl DiskView {
         self.staged_seq = batch.seq;
         let cache = self.cache.get_mut();
         for (key, edit) in batch.edits.iter().filter(|(key, _)| is_cached(key)) {
+            if key.starts_with(b"C") {
+                self.ranges.get_mut().edit(key, edit.as_deref());
+            }
             // Update only records that are already cached.
             if edit.as_ref().is_some_and(|record| record.len() > CACHED_RECORD_BYTES) {
                 cache.remove(key);
@@ -152,6 +162,41 @@ impl DiskView {
         });
         Layered { layers: layers.collect(), order }
     }
+
+    /// Scans the layers and the engine from one key up to, and not including, another.
+    fn scan_layers(
+        &self,
+        (from, end): (&[u8], Option<&[u8]>),
+        direction: Direction,
+        visit: &mut Visit<'_>,
+    ) -> Result<(), StoreError> {
+        let Some(range) = range(from, end) else { return Ok(()) };
+        let order = if direction == Direction::Ascending { Ordering::Less } else { Ordering::Greater };
+        merge_scan(self.above_within(range, order), order, visit, |visit| match direction {
+            Direction::Ascending => Ok(self.disk.records.scan(range, visit)?),
+            Direction::Descending => Ok(self.disk.records.scan_back(range, visit)?),
+        })
+    }
+
+    /// As [`DiskView::scan_layers`], through the range cache if the prefix is that of one key.
+    fn scan_range(
+        &self,
+        prefix: &[u8],
+        (from, end): (&[u8], Option<&[u8]>),
+        direction: Direction,
+        visit: &mut Visit<'_>,
+    ) -> Result<(), StoreError> {
+        // The cache is in use if this scan is inside another.
+        match (end.filter(|end| is_of_one_key(prefix) && end.starts_with(b"C")), self.ranges.try_borrow_mut()) {
+            (Some(end), Ok(mut ranges)) => ranges.scan(
+                (from, end),
+                direction,
+                &|from, end, visit| self.scan_layers((from, Some(end)), direction, visit),
+                visit,
+            ),
+            _ => self.scan_layers((from, end), direction, visit),
+        }
+    }
 }
 
 impl Store for DiskView {
@@ -177,17 +222,16 @@ impl Store for DiskView {
     }
 
     fn scan(&self, prefix: &[u8], from: &[u8], visit: &mut Visit<'_>) -> Result<(), StoreError> {
-        let end = prefix_end(prefix);
-        let Some(range) = range(from.max(prefix), end.as_deref()) else { return Ok(()) };
-        let own = self.above_within(range, Ordering::Less);
-        merge_scan(own, Ordering::Less, visit, |visit| Ok(self.disk.records.scan(range, visit)?))
+        self.scan_range(prefix, (from.max(prefix), prefix_end(prefix).as_deref()), Direction::Ascending, visit)
     }
 
     fn scan_back(&self, prefix: &[u8], before: Option<&[u8]>, visit: &mut Visit<'_>) -> Result<(), StoreError> {
         let end = before.map_or_else(|| prefix_end(prefix), |before| Some(before.to_vec()));
-        let Some(range) = range(prefix, end.as_deref()) else { return Ok(()) };
-        let own = self.above_within(range, Ordering::Greater);
-        merge_scan(own, Ordering::Greater, visit, |visit| Ok(self.disk.records.scan_back(range, visit)?))
+        self.scan_range(prefix, (prefix, end.as_deref()), Direction::Descending, visit)
+    }
+
+    fn scan_uncached(&self, prefix: &[u8], visit: &mut Visit<'_>) -> Result<(), StoreError> {
+        self.scan_layers((prefix, prefix_end(prefix).as_deref()), Direction::Ascending, visit)
     }
 }
 
@@ -244,6 +288,7 @@ impl Disk {
             staged_bytes: 0,
             layers: VecDeque::new(),
             cache: RefCell::new(cache()),
+            ranges: RefCell::default(),
         }
     }
 }

@@ -206,9 +206,7 @@ mod tests {
         Writer { records, durability, on_progress, unsynced, has_unsynced_records: false, syncs: Arc::default() }
     }
 
-    /// The story: an engine that keeps marks of removed records walked over those of all later partitions to find out
-    /// that a partition had no more; after 20,000 removals every scan of the empty database took seconds, and so did a
-    /// start.
+    /// Beyond the prefix there may be any number of tombstones.
     #[test]
     fn no_scan_looks_beyond_its_prefix() {
         let watched = Arc::new(Watched::default());
@@ -225,8 +223,25 @@ mod tests {
         assert_eq!(*watched.asked.lock().unwrap(), expected);
     }
 
-    /// The member list of a node that bore nothing was never synced: no write of a client came after it. After a power
-    /// loss the node knew of nobody, and began a cluster of its own.
+    #[test]
+    fn the_cells_of_a_key_are_scanned_in_the_engine_once_and_by_every_scrub() {
+        let watched = Arc::new(Watched::default());
+        let mut view = Disk::reading(Arc::clone(&watched) as Arc<dyn Engine>);
+        let mut found = Vec::new();
+        let mut visit = |key: &[u8], _: &[u8]| {
+            found.push(key.to_vec());
+            std::ops::ControlFlow::Continue(())
+        };
+        view.scan(b"Cppkey", b"", &mut visit).unwrap();
+        view.stage(replica::Batch { seq: BatchSeq(1), edits: [(b"Cppkey1".to_vec(), Some(Vec::new()))].into() });
+        view.scan_back(b"Cppkey", None, &mut visit).unwrap();
+        assert_eq!(watched.asked.lock().unwrap().len(), 1);
+        view.scan_uncached(b"Cppkey", &mut visit).unwrap();
+        assert_eq!(watched.asked.lock().unwrap().len(), 2);
+        assert_eq!(found, [b"Cppkey1"; 2]);
+    }
+
+    /// Otherwise a node without data could lose its member list in a power loss, and start a cluster of its own.
     #[test]
     fn a_record_of_the_node_itself_is_synced_though_no_client_writes() {
         let watched = Arc::new(Watched::default());
