@@ -274,6 +274,14 @@ impl Core {
         self.partitions.iter().flatten().map(|partition| partition.live_keys()).sum()
     }
 
+    /// Returns the size of the key and cell records in this core's partitions, or `None` until the scrub has read all
+    /// of those that hold keys.
+    #[must_use]
+    pub fn live_bytes(&self) -> Option<u64> {
+        let partitions = self.partitions.iter().flatten();
+        partitions.map(|partition| partition.bytes().or((partition.live_keys() == 0).then_some(0))).sum()
+    }
+
     /// Returns and resets the counts of hedged reads.
     pub fn take_hedges(&mut self) -> HedgeCount {
         self.hedges.take_count()

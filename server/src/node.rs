@@ -45,6 +45,7 @@ use crate::node::drain::Drain;
 use crate::node::holdings::Holdings;
 use crate::node::mailbox::ToWorker;
 use crate::peer::{PeerFrame, Peers};
+use crate::storage::compaction::LiveBytes;
 use crate::storage::disk::{self, Disk};
 use crate::storage::engine::EngineError;
 use crate::storage::identity::{self, DECISIONS, IDENTITY, Identity, MEMBERS};
@@ -143,6 +144,7 @@ pub struct Node {
     /// Per worker, whether its disk backlog is over the limit.
     pub(crate) busy: Vec<AtomicBool>,
     pub(crate) scrubs: Scrubs,
+    pub(crate) live_bytes: LiveBytes,
     pub(crate) tasks: tasks::Tasks,
     pub(crate) node_file: Option<NodeFile>,
     pub(crate) _lock: Option<File>,

@@ -48,6 +48,7 @@ use crate::runtime::worker::{self, event_loop};
 use crate::serve::network::{Network, start_network};
 use crate::serve::recovery;
 use crate::serve::tasks;
+use crate::storage::compaction::LiveBytes;
 use crate::storage::disk::{self, Disk, Durability};
 use crate::storage::identity::{self, Identity};
 use crate::storage::node_file::NodeFile;
@@ -209,6 +210,7 @@ impl Node {
             cluster: Mutex::new(cluster),
             busy: (0..workers).map(|_| AtomicBool::new(false)).collect(),
             scrubs: Scrubs::new(workers),
+            live_bytes: LiveBytes::new(workers),
             tasks: Tasks::default(),
             inboxes,
             options,

@@ -12,6 +12,7 @@ use crate::error::Error;
 use crate::net::tls::certificates::{DAY, warning};
 use crate::node::Node;
 use crate::serve::recovery;
+use crate::storage::compaction::{Policy, Usage};
 use crate::storage::engine::EngineError;
 
 /// Work that a node repeats for as long as it runs.
@@ -59,6 +60,9 @@ pub(super) fn start_threads(node: &Arc<Node>, is_refilled: bool) -> Result<(), E
     if !node.options.is_in_memory() {
         SaveNodeFile::save(node);
         tasks.push(Box::new(SaveNodeFile { logged: is_refilled.then(Instant::now) }));
+    }
+    if node.disk.table_bytes().is_some() {
+        tasks.push(Box::new(Compaction(Policy::default())));
     }
     tasks
         .into_iter()
@@ -204,6 +208,48 @@ impl Task for FileScrub {
         }
         *node.scrubs.reads_files() = false;
         scrubbed.map_err(|why| why.to_string())
+    }
+}
+
+/// Gives the space of removed records back to the file system.
+struct Compaction(Policy);
+
+impl Compaction {
+    const CHECK_TIME: Duration = Duration::from_secs(10);
+
+    fn usage(node: &Node) -> Option<Usage> {
+        Some(Usage {
+            tables: node.disk.table_bytes()?,
+            live: node.live_bytes.total()?,
+            free: node.options.free_bytes()?,
+        })
+    }
+}
+
+#[async_trait]
+impl Task for Compaction {
+    fn name(&self) -> &'static str {
+        "compaction"
+    }
+
+    async fn wait(&mut self, node: &Node) {
+        while !Self::usage(node).is_some_and(|usage| self.0.is_due(usage)) {
+            sleep(Self::CHECK_TIME).await;
+        }
+    }
+
+    async fn run(&mut self, node: &Arc<Node>) -> Result<(), String> {
+        let megabytes = || node.disk.table_bytes().unwrap_or(0) >> 20;
+        let (before, began) = (megabytes(), Instant::now());
+        let compacted = node.disk.compact();
+        match &compacted {
+            Ok(()) => {
+                tracing::info!("compacted {before} MiB of tables to {} MiB in {:.1?}", megabytes(), began.elapsed())
+            }
+            Err(why) => tracing::error!("the tables could not be compacted: {why}"),
+        }
+        Self::usage(node).into_iter().for_each(|usage| self.0.compacted(usage));
+        compacted.map_err(|why| why.to_string())
     }
 }
 

@@ -119,6 +119,16 @@ impl Disk {
         self.records.scrub(pace)
     }
 
+    /// See [`Engine::table_bytes`].
+    pub(crate) fn table_bytes(&self) -> Option<u64> {
+        self.records.table_bytes()
+    }
+
+    /// See [`Engine::compact`].
+    pub(crate) fn compact(&self) -> Result<(), EngineError> {
+        self.records.compact()
+    }
+
     fn send(&self, job: Job) {
         // The writer exits only with the process.
         let _ = self.jobs.send(job);

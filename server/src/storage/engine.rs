@@ -216,6 +216,27 @@ pub trait Engine: Send + std::marker::Sync {
         Ok(())
     }
 
+    /// Returns the size of the files that [`Engine::compact`] rewrites, or `None` if the engine has no such files.
+    fn table_bytes(&self) -> Option<u64> {
+        None
+    }
+
+    /// Rewrites the tables without removed and replaced records. Reads and writes continue meanwhile.
+    ///
+    /// # Errors
+    /// If a table cannot be read or written. No record changes.
+    fn compact(&self) -> Result<(), EngineError> {
+        Ok(())
+    }
+
+    /// Moves the records in memory to tables, and deletes the tables that were replaced before the last two batches.
+    ///
+    /// # Errors
+    /// As [`Engine::write`].
+    fn flush(&self) -> Result<(), EngineError> {
+        Ok(())
+    }
+
     /// Returns whether damage was found, which the next open repairs.
     fn has_met_damage(&self) -> bool {
         false

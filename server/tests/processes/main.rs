@@ -9,6 +9,7 @@ mod bad_input;
 mod buckets;
 mod clients;
 mod commands;
+mod compaction;
 mod compat;
 mod configuration;
 mod conformance;

@@ -174,6 +174,7 @@ impl WorkerRef {
                     worker.node.stats.evict_client();
                 }
             }
+            worker.node.live_bytes.note(worker.index, worker.core.live_bytes());
             let config = &worker.node.config;
             let limit = Duration::from_millis(config.stream_latency_ms.get());
             worker.throttle.follow(

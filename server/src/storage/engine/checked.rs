@@ -156,6 +156,22 @@ impl Engine for Checked {
         self.raw.scrub(pace).map_err(|error| self.noted(error))
     }
 
+    fn table_bytes(&self) -> Option<u64> {
+        self.raw.table_bytes()
+    }
+
+    fn compact(&self) -> Result<(), EngineError> {
+        self.flush()?;
+        self.raw.compact().map_err(|error| self.noted(self.explained(error)))?;
+        self.flush()
+    }
+
+    fn flush(&self) -> Result<(), EngineError> {
+        // fjall keeps what a reader of its latest batches could see, so make those batches empty ones.
+        (0..2).try_for_each(|_| self.write(&mut std::iter::empty(), Sync::Disk))?;
+        self.raw.flush().map_err(|error| self.explained(error))
+    }
+
     fn has_met_damage(&self) -> bool {
         self.ledger.entry().is_suspect
     }

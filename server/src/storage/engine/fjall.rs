@@ -285,6 +285,18 @@ impl Engine for Fjall {
         read().or_else(|_| read())
     }
 
+    fn table_bytes(&self) -> Option<u64> {
+        self.on_tree(|tree| Ok(tree.records.disk_space())).ok()
+    }
+
+    fn compact(&self) -> Result<(), EngineError> {
+        self.on_tree(|tree| tree.records.major_compact().map_err(failed))
+    }
+
+    fn flush(&self) -> Result<(), EngineError> {
+        self.on_tree(|tree| tree.records.rotate_memtable_and_wait().map_err(failed))
+    }
+
     fn next_place(&self) -> u64 {
         self.on_tree(|tree| Ok(tree.database.seqno())).unwrap_or_default()
     }

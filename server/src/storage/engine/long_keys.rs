@@ -162,6 +162,18 @@ impl Engine for LongKeys {
         self.0.scrub(pace)
     }
 
+    fn table_bytes(&self) -> Option<u64> {
+        self.0.table_bytes()
+    }
+
+    fn compact(&self) -> Result<(), EngineError> {
+        self.0.compact()
+    }
+
+    fn flush(&self) -> Result<(), EngineError> {
+        self.0.flush()
+    }
+
     fn has_met_damage(&self) -> bool {
         self.0.has_met_damage()
     }

@@ -1,0 +1,42 @@
+//! The space of removed data comes back without further writes.
+
+use std::path::Path;
+use std::time::{Duration, Instant};
+
+use crate::support::Process;
+
+fn table_megabytes(data: &Path) -> u64 {
+    let keyspaces = std::fs::read_dir(data.join("records/keyspaces")).expect("the tables are listed");
+    let tables = keyspaces.flat_map(|keyspace| {
+        std::fs::read_dir(keyspace.expect("the tables are listed").path().join("tables"))
+            .expect("the tables are listed")
+    });
+    tables.filter_map(|table| table.ok()?.metadata().ok()).map(|table| table.len()).sum::<u64>() >> 20
+}
+
+#[test]
+#[ignore = "long: waits for a compaction"]
+fn removed_data_leaves_the_disk_and_the_rest_survives_a_kill() {
+    let data = tempfile::tempdir().unwrap();
+    let mut node = Process::serve(data.path(), &[]);
+    let (mut client, mut random) = (node.client(), fastrand::Rng::with_seed(1));
+    let mut value = vec![0; 100_000];
+    for key in 0..1_000 {
+        random.fill(&mut value);
+        assert_eq!(client.call(&[b"SET".as_slice(), format!("{key}").as_bytes(), &value]), "OK");
+    }
+    assert!(table_megabytes(data.path()) > 40);
+    client.run("FLUSHALL");
+    client.run("HSET kept field value");
+    let deadline = Instant::now() + Duration::from_secs(120);
+    while table_megabytes(data.path()) > 2 {
+        assert!(Instant::now() < deadline, "{} MB are left: {}", table_megabytes(data.path()), node.log());
+        std::thread::sleep(Duration::from_millis(200));
+    }
+    client.run("SET later value");
+    node.kill();
+    let node = Process::serve(data.path(), &[]);
+    let mut client = node.client();
+    assert_eq!(["DBSIZE", "HGET kept field", "GET later"].map(|it| client.run(it)), ["2", "value", "value"]);
+    assert!(!node.log().contains("damage"), "{}", node.log());
+}
