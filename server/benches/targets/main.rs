@@ -1,19 +1,24 @@
 //! Measures the server against redis-server and against fixed targets: throughput under redis-benchmark, CPU per
-//! command, three nodes, memory, overload, and latency while a node stalls. It is one run on one machine.
+//! command, three nodes, memory, overload, latency while a node stalls, and queues and large keys.
+//! It is one run on one machine.
 //!
 //! `cargo bench -p server --bench targets [-- part of a name ..]` needs Debian's packages redis-server and redis-tools,
-//! and takes about seven minutes in full. Both servers run with the same durability: `appendfsync everysec` against
+//! and takes about twelve minutes in full. Both servers run with the same durability: `appendfsync everysec` against
 //! `--durability interval`, and `appendfsync always` against `--durability always`.
 //!
 //! The output has one tab-separated line per figure: name, ours, peer or target, ratio. A ratio is printed only against
 //! a peer measured in the same run. A constant is printed as a target, with `met` or `missed` in the last column.
 //! `BARS_PROGRAM` names another build of `dotted` to measure.
 
-use std::io::{BufRead as _, BufReader, Read as _, Write as _};
-use std::net::TcpStream;
+mod costs;
+mod servers;
+
+use std::io::Write as _;
 use std::path::Path;
-use std::process::{Child, Command, Stdio};
+use std::process::Command;
 use std::time::{Duration, Instant};
+
+use crate::servers::{Client, Server, cpu_seconds, dotted, redis, resident_mb, wait_for};
 
 const COMMANDS: [&str; 7] = ["set", "get", "incr", "sadd", "hset", "lpush", "zadd"];
 const REDIS_PORT: u16 = 27_379;
@@ -29,15 +34,6 @@ const STALLED_RATIO: f64 = 2.0;
 const OVERLOAD_GOODPUT: f64 = 0.8;
 /// Target time for one client's latency to recover after the overload.
 const OVERLOAD_RECOVERY: Duration = Duration::from_secs(5);
-
-struct Server(Child);
-
-impl Drop for Server {
-    fn drop(&mut self) {
-        let _ = self.0.kill();
-        let _ = self.0.wait();
-    }
-}
 
 /// The name filters from the command line. No filter selects every benchmark.
 struct Chosen(Vec<String>);
@@ -63,6 +59,7 @@ fn main() {
     million_keys(&chosen, &scratch.path().join("million"));
     overload(&chosen, &scratch.path().join("overload"));
     three_nodes(&chosen, &scratch.path().join("three"));
+    costs::run(&chosen, &scratch.path().join("costs"));
 }
 
 /// Compares one node with one redis-server at the same durability.
@@ -259,46 +256,6 @@ fn sync_time(directory: &Path) -> Duration {
     times[50]
 }
 
-fn redis(directory: &Path, promise: &str, port: u16) -> Server {
-    std::fs::create_dir_all(directory).expect("a directory");
-    let mut command = Command::new("redis-server");
-    command.args(["--port", &port.to_string(), "--appendonly", "yes", "--appendfsync", promise, "--save", "", "--dir"]);
-    let server = command.arg(directory).stdout(Stdio::null()).spawn().expect("redis-server is installed");
-    wait_for(port, "loading:0");
-    Server(server)
-}
-
-fn dotted(data: &Path, more: &[&str]) -> (Server, u16, String) {
-    let mut command = Command::new(std::env::var_os("BARS_PROGRAM").unwrap_or(env!("CARGO_BIN_EXE_dotted").into()));
-    command.args(["serve", "--listen", "127.0.0.1:0", "--data"]).arg(data).args(more).stderr(Stdio::piped());
-    let mut child = command.spawn().expect("the binary runs");
-    let mut lines = BufReader::new(child.stderr.take().expect("piped")).lines();
-    let ready = lines.by_ref().map_while(Result::ok).find_map(|line| {
-        line.split_once("takes clients at 127.0.0.1:")
-            .map(|(_, port)| port.split_whitespace().next().unwrap_or_default().to_owned())
-    });
-    std::thread::spawn(move || lines.for_each(drop));
-    let port = ready.and_then(|port| port.parse().ok()).expect("the node starts");
-    let info = info(port).expect("the node answers");
-    let peer = info.lines().find_map(|line| line.strip_prefix("peer_address:")).expect("INFO has it").trim().to_owned();
-    (Server(child), port, peer)
-}
-
-fn info(port: u16) -> std::io::Result<String> {
-    let mut stream = TcpStream::connect(("127.0.0.1", port))?;
-    stream.write_all(b"INFO\r\nQUIT\r\n")?;
-    let mut text = String::new();
-    stream.read_to_string(&mut text).map(|_| text)
-}
-
-fn wait_for(port: u16, wanted: &str) {
-    let deadline = Instant::now() + Duration::from_secs(30);
-    while !info(port).is_ok_and(|text| text.contains(wanted)) {
-        assert!(Instant::now() < deadline, "port {port} never reported {wanted:?}");
-        std::thread::sleep(Duration::from_millis(50));
-    }
-}
-
 /// The parameters of a redis-benchmark run.
 #[derive(Clone, Copy)]
 struct Load {
@@ -351,21 +308,6 @@ impl Load {
     }
 }
 
-/// Returns the CPU time that the process has used.
-fn cpu_seconds(process: u32) -> f64 {
-    const TICKS_PER_SECOND: f64 = 100.0;
-    let stat = std::fs::read_to_string(format!("/proc/{process}/stat")).expect("/proc is readable");
-    let fields: Vec<&str> = stat.rsplit(") ").next().unwrap_or_default().split(' ').collect();
-    let ticks = |at: usize| fields.get(at).and_then(|field| field.parse::<f64>().ok()).expect("a number");
-    (ticks(11) + ticks(12)) / TICKS_PER_SECOND
-}
-
-fn resident_mb(process: u32) -> f64 {
-    let status = std::fs::read_to_string(format!("/proc/{process}/status")).expect("/proc is readable");
-    let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:")).expect("it is running");
-    line.trim().trim_end_matches(" kB").parse::<f64>().expect("a number") / 1_024.0
-}
-
 /// Compares adding a member to a small set and to a large one. Time and bytes must not depend on the size.
 fn growing_set(port: u16, process: u32) {
     const ADDS: u32 = 2_000;
@@ -405,60 +347,5 @@ fn wait_until_quiet(process: u32) {
     let mut last = u64::MAX;
     while std::mem::replace(&mut last, written_bytes(process)) != written_bytes(process) {
         std::thread::sleep(Duration::from_secs(1));
-    }
-}
-
-struct Client(BufReader<TcpStream>);
-
-impl Client {
-    fn new(port: u16) -> Self {
-        let stream = TcpStream::connect(("127.0.0.1", port)).expect("the node listens");
-        stream.set_nodelay(true).expect("a socket option");
-        Self(BufReader::new(stream))
-    }
-
-    fn send(&mut self, commands: &[Vec<String>]) {
-        let mut out = String::new();
-        for command in commands {
-            out.push_str(&format!("*{}\r\n", command.len()));
-            command.iter().for_each(|argument| out.push_str(&format!("${}\r\n{argument}\r\n", argument.len())));
-        }
-        self.0.get_mut().write_all(out.as_bytes()).expect("the node reads");
-    }
-
-    fn line(&mut self) -> String {
-        let mut line = String::new();
-        self.0.read_line(&mut line).expect("the node answers");
-        line.trim_end().to_owned()
-    }
-
-    /// Reads one reply and flattens it into strings.
-    fn texts_of_one(&mut self, texts: &mut Vec<String>) {
-        let line = self.line();
-        let count = line.get(1..).and_then(|count| count.parse::<i64>().ok());
-        match line.as_bytes().first() {
-            Some(b'$') if count.is_some_and(|count| count >= 0) => texts.push(self.line()),
-            Some(b'*') => (0..count.unwrap_or(0)).for_each(|_| self.texts_of_one(texts)),
-            Some(b'-') => panic!("{line}"),
-            _ => texts.push(line),
-        }
-    }
-
-    fn text(&mut self, command: &[String]) -> Vec<String> {
-        self.send(&[command.to_vec()]);
-        let mut texts = Vec::new();
-        self.texts_of_one(&mut texts);
-        texts
-    }
-
-    fn pipeline(&mut self, commands: &[Vec<String>]) {
-        self.send(commands);
-        for _ in commands {
-            self.texts_of_one(&mut Vec::new());
-        }
-    }
-
-    fn call(&mut self, command: &[String]) {
-        self.text(command);
     }
 }

@@ -1,0 +1,128 @@
+//! Costs that should follow the work: queues with a long history, commands on large keys, and disk after a flush.
+
+use std::path::Path;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::{Duration, Instant};
+
+use crate::servers::{Client, Server, cpu_seconds, dotted, redis};
+use crate::{Chosen, REDIS_PORT, verdict};
+
+const ELEMENTS: usize = 1_000_000;
+/// The commands that fill a key: `#` stands for a number.
+const SET: &str = "SADD big m#";
+const LIST: &str = "RPUSH big m#";
+const KEYS: &str = "SET m# value";
+
+/// A command that fills the server, and those to time after it.
+const LARGE: [(&str, &[&str]); 5] = [
+    (SET, &["SMEMBERS big", "RENAME big other", "DEL other"]),
+    (LIST, &["LINSERT big AFTER m5 new", "LRANGE big 0 -1", "UNLINK big"]),
+    ("ZADD big # m#", &["ZRANGEBYSCORE big 5 9"]),
+    ("XADD big * field m#", &["XTRIM big MAXLEN 0"]),
+    (KEYS, &["KEYS *", "FLUSHALL ASYNC"]),
+];
+
+/// The commands of one job, for each kind of queue.
+const QUEUES: [(&str, [&str; 2]); 3] = [
+    ("zset", ["ZADD queue # job#", "ZPOPMIN queue"]),
+    ("set", ["SADD queue job#", "SPOP queue"]),
+    ("list", ["RPUSH queue job#", "LPOP queue"]),
+];
+
+/// Target for the longest wait of another client's `GET` during a command on a large key.
+const LONGEST_WAIT: Duration = Duration::from_millis(50);
+
+pub(crate) fn run(chosen: &Chosen, directory: &Path) {
+    let start = |name: &str| {
+        let directory = directory.join(name);
+        let (ours, port, _) = dotted(&directory.join("dotted"), &["--durability", "interval"]);
+        [(ours, port), (redis(&directory.join("redis"), "everysec", REDIS_PORT), REDIS_PORT)]
+    };
+    for (kind, job) in QUEUES.into_iter().filter(|(kind, _)| chosen.has(&format!("costs-queue-{kind}"))) {
+        let [ours, theirs] = start(kind).map(|(server, port)| queue(&server, port, job));
+        for (when, ours, theirs) in [("first", ours.0, theirs.0), ("last", ours.1, theirs.1)] {
+            println!("costs-queue-{kind}-{when}\t{ours:.1} us\t{theirs:.1} us\t{:.2}", ours / theirs);
+        }
+    }
+    let name_of =
+        |command: &str| format!("costs-large-{}", command.split(' ').next().unwrap_or_default().to_lowercase());
+    for (fill, commands) in LARGE.into_iter().filter(|(_, all)| all.iter().any(|it| chosen.has(&name_of(it)))) {
+        let servers = start(&name_of(commands[0]));
+        servers.iter().for_each(|(_, port)| repeat(&mut Client::new(*port), &[fill], 0..ELEMENTS));
+        for command in commands {
+            let [(ours, waited), (theirs, _)] = [0, 1].map(|at| beside_a_reader(servers[at].1, command));
+            println!("{}\t{ours:.1?}\t{theirs:.1?}\t{:.1}", name_of(command), ours.div_duration_f64(theirs));
+            let met = verdict(waited <= LONGEST_WAIT);
+            println!("{}-longest-get\t{waited:.1?}\ttarget <= {LONGEST_WAIT:?}\t{met}", name_of(command));
+        }
+    }
+    if chosen.has("costs-disk-after-flushall") {
+        disk_after_flush(&directory.join("flush"));
+    }
+}
+
+fn words(command: &str) -> Vec<String> {
+    command.split(' ').map(str::to_owned).collect()
+}
+
+/// Runs the commands once for each number, pipelined.
+fn repeat(client: &mut Client, commands: &[&str], numbers: std::ops::Range<usize>) {
+    for from in numbers.clone().step_by(100) {
+        let of_number = |number: usize| commands.iter().map(move |it| words(&it.replace('#', &number.to_string())));
+        client.pipeline(&(from..numbers.end.min(from + 100)).flat_map(of_number).collect::<Vec<_>>());
+    }
+}
+
+/// Returns the microseconds of CPU per job for the first and the last tenth of a million jobs.
+fn queue(server: &Server, port: u16, job: [&str; 2]) -> (f64, f64) {
+    let (mut client, tenth) = (Client::new(port), ELEMENTS / 10);
+    let costs: [f64; 10] = std::array::from_fn(|part| {
+        let before = cpu_seconds(server.0.id());
+        repeat(&mut client, &job, part * tenth..(part + 1) * tenth);
+        (cpu_seconds(server.0.id()) - before) * 1e6 / tenth as f64
+    });
+    (costs[0], costs[9])
+}
+
+/// Returns the time that a command takes, and the longest that another client's `GET` took meanwhile.
+fn beside_a_reader(port: u16, command: &str) -> (Duration, Duration) {
+    let timed = |client: &mut Client, command: &str| {
+        let began = Instant::now();
+        client.call(&words(command));
+        began.elapsed()
+    };
+    let (mut client, mut reader, is_over) = (Client::new(port), Client::new(port), AtomicBool::new(false));
+    std::thread::scope(|scope| {
+        let reading = scope.spawn(|| {
+            let mut longest = timed(&mut reader, "GET {big}");
+            while !is_over.load(Ordering::Relaxed) {
+                longest = longest.max(timed(&mut reader, "GET {big}"));
+                std::thread::sleep(Duration::from_millis(1));
+            }
+            longest
+        });
+        let took = timed(&mut client, command);
+        is_over.store(true, Ordering::Relaxed);
+        (took, reading.join().expect("the reader is answered"))
+    })
+}
+
+/// Writes 240 MB that do not compress, flushes them, and measures the data directory a minute later.
+fn disk_after_flush(directory: &Path) {
+    let (_node, port, _) = dotted(directory, &["--durability", "interval"]);
+    let (mut client, mut random) = (Client::new(port), fastrand::Rng::with_seed(0));
+    for key in 0..24_000 {
+        let value = std::iter::repeat_with(|| random.alphanumeric()).take(10_000).collect();
+        client.call(&["SET".to_owned(), key.to_string(), value]);
+    }
+    let before = used_megabytes(directory);
+    client.call(&words("FLUSHALL"));
+    std::thread::sleep(Duration::from_secs(60));
+    println!("costs-disk-after-flushall\t{} MB of {before} MB\t\t", used_megabytes(directory));
+}
+
+fn used_megabytes(directory: &Path) -> u64 {
+    let output = std::process::Command::new("du").arg("-sm").arg(directory).output().expect("du runs");
+    let text = String::from_utf8_lossy(&output.stdout);
+    text.split_whitespace().next().and_then(|megabytes| megabytes.parse().ok()).expect("du prints a size")
+}
