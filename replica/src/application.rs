@@ -262,8 +262,8 @@ mod tests {
         }
     }
 
-    /// The story: answers to the first of two commands by one number were taken for the second's, or for those of a place
-    /// that it had not.
+    /// If two commands share a number, answers to the first must not be taken for the second's, or index past its
+    /// requests.
     #[test]
     fn a_command_by_a_number_in_use_takes_the_place_of_the_one_before() {
         let mut service = Service::new(Listing, |_| PartitionId::of_slot(0));

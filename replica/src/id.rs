@@ -184,7 +184,7 @@ impl fmt::Display for PartitionId {
 mod tests {
     use super::Incarnation;
 
-    /// The story: a node that had been started once while its clock said 2094 was refused by all others ever after.
+    /// One start with a clock far in the future must not get a node refused for ever.
     #[test]
     fn a_clock_that_is_decades_ahead_is_not_believed() {
         let run = Incarnation(30_000_000);

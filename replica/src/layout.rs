@@ -487,8 +487,8 @@ mod tests {
         }
     }
 
-    /// The story: two of three owners had taken a write. One of them left, came back, and was being filled when the
-    /// disk of the other was lost: the third was a majority of itself, and a strict read did not show the write.
+    /// Two of three owners have a write. One is bootstrapping again when the other loses its disk. The third alone is
+    /// no majority for a strict read.
     #[test]
     fn copies_that_are_lost_count_in_strict_reads_until_they_are_made_good() {
         let mut members = members(3, 3);
@@ -519,8 +519,8 @@ mod tests {
         assert_eq!(strict_read(&members, &[node(3)]), Verdict::Reached);
     }
 
-    /// The story: all three owners were to be others. Two old ones and two new ones had a write; the third new one
-    /// said that it was filled, and a read by it and the third old one missed the write.
+    /// All three owners change, and two old and two new ones have a write. The remaining old and new owner must not
+    /// form a read quorum.
     #[test]
     fn while_several_replicas_move_a_write_lacks_at_no_more_than_a_read_leaves_out() {
         let mut members = members(6, 6);
@@ -556,7 +556,7 @@ mod tests {
         assert!(refused(&members, LayoutChange::Leave(node(3))).is_ok());
     }
 
-    /// The story: a machine was built anew under its old name, and the tools gave what it was to bear to the dead one.
+    /// A machine that is rebuilt under its old name must be found by that name, not its dead predecessor.
     #[test]
     fn nodes_of_one_name_are_told_apart() {
         let mut members = members(3, 3);

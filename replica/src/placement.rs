@@ -366,8 +366,7 @@ mod tests {
         }
     }
 
-    /// The story: two replicas each in two of three zones, and none in the third. Two zones were lost, and all of a third of
-    /// the partitions with them.
+    /// Every zone gets a replica before any gets two. Otherwise losing two of three zones loses partitions.
     #[test]
     fn zones_are_used_before_they_are_shared() {
         for (nodes, zones, replicas) in [(12, 3, 4), (12, 2, 3), (15, 5, 7)] {
@@ -410,7 +409,7 @@ mod tests {
         assert_eq!(plan(&Roles::new(), 3, &Owners::default()).violations.len(), 1);
     }
 
-    /// The story: of nine nodes that had joined one by one, two shared a fifth of all partitions, and others none.
+    /// Nodes that join one by one must share partitions evenly with all others.
     #[test]
     fn any_two_nodes_share_about_as_much_as_any_other_two() {
         let grown = (1..=9).fold(Owners::default(), |before, nodes| plan(&roles(nodes, 1, |_| 1), 3, &before).owners);

@@ -396,7 +396,7 @@ mod tests {
         assert!(!clients.note_buffered(&next, 50, 50) && clients.note_buffered(&next, 51, 50));
     }
 
-    /// The story: a hundred who followed channels and took nothing had 39 MB each, which counted for nobody.
+    /// The backlog of a subscriber that does not read counts against `maxmemory-clients`.
     #[test]
     fn what_waits_for_those_who_follow_channels_counts() {
         let (clients, pubsub) = (Clients::default(), PubSub::default());

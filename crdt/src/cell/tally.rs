@@ -154,8 +154,8 @@ mod tests {
 
     use super::{Mark, Tallies, Tally};
 
-    /// The story: a node counted to 8, and 7 was lost with its disk before anybody had heard of it. The tally of 8
-    /// replaced that of 7, and nothing replaced that of 6: both were live for good, and the counter said 14.
+    /// A node counts to 8, and its tally of 7 is lost with its disk. Nothing then replaces the tally of 6, which must
+    /// not be added to that of 8.
     #[test]
     fn of_a_run_whose_middle_was_lost_the_latest_tally_counts() {
         let tally = |total: i64| Tally { run: 24, total: total.into(), reset: Mark::default() };

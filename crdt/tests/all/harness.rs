@@ -483,7 +483,7 @@ impl Specified for Four {
     }
 }
 
-/// The story: every run had three different commands at most, and what has room for as many was never full.
+/// With only three distinct commands per run, a type with room for three would never be full.
 #[test]
 fn what_has_room_for_some_is_filled_beyond_it() {
     for mode in [Mode::States, Mode::Causal, Mode::Crashes] {

@@ -146,8 +146,8 @@ quickcheck::quickcheck! {
     }
 }
 
-/// The story: lists that show the newest first were written on two devices without a network. Merging compared each element of
-/// one with all of the other: 4,000 on either side took six seconds, and every start as long again.
+/// Two offline devices both insert at the head. Merging and loading must not compare each element of one with all of
+/// the other.
 #[test]
 fn what_two_devices_put_before_all_else_merges_whole() {
     const EACH: u64 = 20_000;

@@ -274,8 +274,8 @@ mod tests {
         assert!((1..=3).all(|n| (0..3).all(|at| at == n - 1 || nodes[at].opinion(node(n as u128)) == Opinion::Alive)));
     }
 
-    /// The story: a node that found its run's name in use took another one, and said to the detectors what it was called
-    /// before. They told it that this one is dead, it told them that it is not, ten thousand times a second.
+    /// A node that takes a new incarnation must announce that one. Otherwise it and the detectors refute each other
+    /// without end.
     #[test]
     fn a_run_that_takes_another_name_is_believed_under_that() {
         let mut nodes = three();
@@ -298,8 +298,7 @@ mod tests {
         assert!(after < 50 * usual, "{after} words, {usual} before");
     }
 
-    /// The story: a switch was off for ten seconds. From then on nobody asked anybody, and one link that stalled made a dead
-    /// node.
+    /// Probing must resume after a total outage. Otherwise a single stalled link makes a node count as dead.
     #[test]
     fn those_that_all_gave_each_other_up_ask_again_when_the_cut_is_over() {
         let mut nodes = three();

@@ -316,7 +316,7 @@ mod tests {
         Member::starting("n".to_owned(), address, address, Incarnation(1), PartitionSet::all())
     }
 
-    /// The story: plans took the dead node for the owner still, and moved its partitions to everybody.
+    /// A plan must count the replacement as the owner, or it would move the dead node's partitions to everybody.
     #[test]
     fn who_has_taken_a_place_owns_what_was_owned_there() {
         let nodes: BTreeMap<_, _> = (1..=5).map(|n| (node(n), member())).collect();

@@ -232,7 +232,7 @@ fn a_late_answer_to_a_node_that_has_dropped_the_partition_changes_nothing() {
     assert_eq!(late.contents(), Contents::default());
 }
 
-/// Any refused command on a partition used to end the stream that was filling it, and to make it count in reads.
+/// A refused command must not end the bootstrap of its partition, or make the partition count in reads.
 #[test]
 fn a_refused_command_neither_ends_a_stream_nor_lets_an_incomplete_owner_count() {
     let all = [1, 2, 3];

@@ -180,7 +180,7 @@ mod tests {
         assert_eq!(given.next(Some(id(9_000, 7)), 5, None), Some(id(9_000, 9)), "that was removed as well");
         assert_eq!(given.next(None, 6, None), Some(id(6, 0)));
         assert_eq!(given.next(None, 5, None), Some(id(6, 1)), "a worker that is a little behind");
-        // The story: one stream at the end of a millisecond stopped all others until that was over.
+        // A stream that has used up a millisecond's ids must not hold up other streams.
         assert_eq!(given.next(Some(id(6, u64::MAX)), 6, None), Some(id(7, 0)));
         assert_eq!(given.next(None, 6, None), Some(id(7, 1)));
         assert_eq!(given.next(Some(EntryId::MAX), 6, None), None);

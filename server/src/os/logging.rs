@@ -148,7 +148,7 @@ pub fn start(level: Option<&str>, format: LogFormat) {
 
 #[cfg(test)]
 mod tests {
-    /// The story: with Redis' word `warning` a node logged nothing at all.
+    /// Redis' level `warning` must not be taken for a module name, which would silence the log.
     #[test]
     fn a_word_that_is_no_level_is_refused() {
         let are_taken =

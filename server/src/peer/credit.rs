@@ -200,8 +200,7 @@ mod tests {
         assert!(credit.owe(part).is_some() && credit.owe(2 * part).is_none());
     }
 
-    /// The story: bits that flipped in these words went unnoticed, and after ten of them requests waited until nobody
-    /// waited for them any more, for as long as the connection stood.
+    /// Corrupt credit messages must be detected, or the lost credit stalls the connection for good.
     #[test]
     fn a_word_that_cannot_have_been_said_is_refused() {
         let lane = Lane::Requests;
@@ -218,8 +217,7 @@ mod tests {
         }
     }
 
-    /// The story: of the little frame nobody was told that it had been dealt with, and behind it a large one waited for
-    /// ever.
+    /// A small frame's credit must come back too, or a large frame behind it waits for ever.
     #[test]
     fn a_frame_beyond_the_credit_follows_a_little_one() {
         let (credit, mut under_way) = (Credit::new(Lane::Bulk), UnderWay::new(Lane::Bulk, true));

@@ -211,7 +211,7 @@ mod tests {
         }
     }
 
-    /// The story: one bit of a length flipped, and both ends waited for 16 MiB that nobody was to send.
+    /// A flipped bit in a length must not leave both ends waiting for bytes that never come.
     #[test]
     fn of_a_damaged_length_nothing_is_waited_for() {
         let sequence = || Sequence::new(7, Capabilities::OURS);

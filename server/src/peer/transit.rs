@@ -97,7 +97,7 @@ mod tests {
         assert_eq!(read(&mut transit, &[(6_000, 8_000)]), [(999, false)]);
     }
 
-    /// The story: after a halt of half a minute nothing was known any more from before it, and all seemed to be on time.
+    /// Messages from before a long pause must still count as late.
     #[test]
     fn a_long_halt_is_noticed_like_a_short_one() {
         for halt_ms in [2_000, 20_000, 31_000, 60_000] {

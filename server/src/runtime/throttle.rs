@@ -109,8 +109,7 @@ mod tests {
         assert_eq!(throttle.bytes_per_s(), FIRST_BYTES_PER_S * 2);
     }
 
-    /// The story: copying held up a node so much that it answered five commands a second, and went on as fast as it could;
-    /// and once it answered none at all, that was taken for a quiet second, and it copied even faster.
+    /// A second in which a transfer lets few commands through, or none, must not count as a quiet one.
     #[test]
     fn a_node_that_is_held_up_copies_more_slowly_though_it_answers_few_or_none() {
         let latencies = Latencies::default();
@@ -127,8 +126,7 @@ mod tests {
         assert_eq!(second(0), FIRST_BYTES_PER_S, "nobody is there");
     }
 
-    /// The story: while nothing was copied the speed grew to the greatest, and the next layout held up all clients for
-    /// seconds before the speed had come down.
+    /// The rate must not grow while nothing is transferred, or the next layout would stall clients.
     #[test]
     fn each_time_copying_begins_it_begins_slowly() {
         let latencies = Latencies::default();

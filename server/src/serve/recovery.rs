@@ -351,7 +351,7 @@ mod tests {
         }
     }
 
-    /// The story: a node that was started with too few file descriptors took its records for damaged, and set them aside.
+    /// Running out of file descriptors is not damage, and must not get the records set aside.
     #[test]
     fn what_the_system_refuses_is_not_taken_for_damage() {
         let first = |why| first_unreadable(&(Arc::new(Refused(why)) as Arc<dyn Engine>));

@@ -52,7 +52,7 @@ fn batches_read_back_as_a_map_would_also_after_opening_again() {
     QuickCheck::new().rng(Gen::new(12)).tests(25).quickcheck(holds as fn(_, _, _) -> bool);
 }
 
-/// The story: a node that was killed while it made its directory left half an engine there, which nothing opened again.
+/// A kill while the directory is being created must not leave an engine that cannot be opened.
 #[test]
 fn new_records_are_seen_under_their_name_only_when_they_are_whole() {
     let last_made =

@@ -202,8 +202,8 @@ fn http_knows_the_same_users() {
     assert!(log.contains("object\nHTTP\nusername\nann"), "{log}");
 }
 
-/// The story: what DOT.WITH carries was looked at as DOT.WITH is, which has no key and belongs to nobody, and a map
-/// script has no user: whoever might read everything could make himself whatever he liked.
+/// The command inside `DOT.WITH`, and a map script, must run with the user's permissions. Otherwise a reader could
+/// grant itself any right.
 #[test]
 fn nothing_of_the_node_is_done_by_way_of_keys() {
     let folder = tempfile::tempdir().expect("a directory");

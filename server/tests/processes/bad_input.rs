@@ -4,8 +4,7 @@ use crate::support::{Process, request};
 use causal::{CausalContext, Token};
 use replica::{Actor, Dot, Incarnation, NodeId};
 
-/// The story: a context that nobody was given spoke of writes to come. From then on the others' vanished, each after it
-/// was acknowledged.
+/// A forged context that covers future writes would delete each of them after it is acknowledged.
 #[test]
 fn a_context_that_was_made_up_is_refused_and_hides_no_write() {
     let data = tempfile::tempdir().unwrap();
@@ -187,8 +186,7 @@ fn without_a_password_clients_of_other_machines_are_told_why_they_are_refused() 
     assert_eq!(asks.client().run("AUTH sesame"), "OK");
 }
 
-/// The story: the keys of what DOT.WITH carries were looked for in what that carries, and so on; a message of some
-/// megabytes ended the node.
+/// Deeply nested `DOT.WITH` must not overflow the stack.
 #[test]
 fn a_command_within_a_command_within_a_command_is_refused() {
     let folder = tempfile::tempdir().expect("a directory");
@@ -206,8 +204,7 @@ fn a_command_within_a_command_within_a_command_is_refused() {
     assert_eq!(client.run("PING"), "PONG");
 }
 
-/// The story: names of groups become parts of names of records, of which the store takes no longer ones than 64 KiB. It
-/// ended the process, and a read was enough.
+/// Group names are part of record keys, and the engine aborts on keys over 64 KiB.
 #[test]
 fn long_names_of_groups_and_consumers_are_refused_and_end_no_node() {
     let data = tempfile::tempdir().unwrap();
@@ -234,8 +231,7 @@ fn long_names_of_groups_and_consumers_are_refused_and_end_no_node() {
     assert_eq!(client.run("XLEN s"), "1");
 }
 
-/// The story: a thousand connections that said nothing took all files that the process may have open. The storage could not
-/// open its next one, and the node ended.
+/// Idle connections must not use up the file descriptors that the storage needs.
 #[test]
 fn idle_connections_leave_files_for_the_storage() {
     let data = tempfile::tempdir().unwrap();
@@ -251,7 +247,7 @@ fn idle_connections_leave_files_for_the_storage() {
     (0..600).for_each(|n| assert_eq!(client.call(&["SET", &format!("k{n}"), &value]), "OK"));
 }
 
-/// The story: a node was started with a password, and took everybody without one.
+/// A node that is started with a password must not accept clients without one.
 #[test]
 fn a_password_that_the_file_of_users_overrules_is_not_passed_over() {
     let data = tempfile::tempdir().unwrap();

@@ -107,8 +107,7 @@ fn a_damaged_node_of_a_cluster_sets_its_records_aside_and_is_filled_again_by_the
     assert_eq!(*lives.first().unwrap(), before, "they only grow");
 }
 
-/// The story: all three were damaged while they were down, each set its records aside and trusted the others, nobody
-/// served, and all of them knew what all knew: nothing. The cluster was whole again within seconds, and empty.
+/// If each of three damaged nodes set its records aside and trusted the others, the cluster would come back empty.
 #[test]
 #[ignore = "long: restarts nodes or waits for timeouts"]
 fn nodes_that_are_all_damaged_at_once_do_not_begin_with_nothing() {
@@ -223,7 +222,7 @@ fn a_damaged_single_node_keeps_what_can_be_read_and_names_what_cannot() {
     }
 }
 
-/// The story: one bit of the record that says who has written to a partition, and all of its 2,000 keys were given up.
+/// One flipped bit in the actor table must not cost all keys of the partition.
 #[test]
 fn a_single_node_need_not_know_what_its_writers_were_called() {
     let data = tempfile::tempdir().unwrap();
@@ -343,7 +342,7 @@ fn what_a_running_node_finds_damaged_is_read_from_the_others_and_mended_when_it_
     }
 }
 
-/// The story: a scrub read what the engines had in memory, and said that all was well with files that would not open again.
+/// A scrub must read the files, not only what the engines hold in memory.
 #[test]
 fn a_scrub_finds_damage_to_what_a_running_node_has_in_memory() {
     for engine in ["fjall", "redb"] {
@@ -360,7 +359,7 @@ fn a_scrub_finds_damage_to_what_a_running_node_has_in_memory() {
     }
 }
 
-/// The story: of a journal that ended within its last value the log said how many bytes were lost, and not of which key.
+/// If a journal ends inside its last value, the log must name the lost key.
 #[test]
 fn a_key_whose_value_is_cut_off_is_named() {
     let folder = tempfile::tempdir().unwrap();

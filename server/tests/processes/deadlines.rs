@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use crate::support::Process;
 
-/// The story: with thousands of clients nearly every answer came after its time, and all the work had been done.
+/// Under overload, commands must be refused early instead of executed and answered too late.
 #[test]
 fn a_command_that_has_waited_for_its_time_is_not_begun() {
     let data = tempfile::tempdir().unwrap();
@@ -26,7 +26,7 @@ fn a_command_that_has_waited_for_its_time_is_not_begun() {
     hasty.until("DOT.WITH TIMEOUT 200 SET key later", |said| said == "OK");
 }
 
-/// The story: `WATCH` was refused, and `EXEC` waited for what it had been to find, for ever.
+/// `EXEC` must not wait for the result of a refused `WATCH`.
 #[test]
 fn a_transaction_whose_watch_was_refused_is_discarded() {
     let data = tempfile::tempdir().unwrap();
@@ -44,7 +44,7 @@ fn a_transaction_whose_watch_was_refused_is_discarded() {
     assert_eq!(client.receive_text(), "PONG");
 }
 
-/// The story: what stood behind a `BLPOP` in the same packet was refused, as if the node had been too busy for it.
+/// Time spent behind a `BLPOP` in the same packet does not count against a command's timeout.
 #[test]
 fn the_time_of_what_stands_behind_a_command_that_waits_begins_when_that_is_over() {
     let data = tempfile::tempdir().unwrap();

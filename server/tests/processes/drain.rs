@@ -127,8 +127,8 @@ fn systemd_is_told_when_the_node_takes_connections_and_when_it_ends() {
     assert!(node.wait().success());
 }
 
-/// The story: with `--durability interval` writes are answered before they are on disk; a node that was asked to end
-/// while its disk was behind wrote what it had handed over, said that all was on disk, and lost the rest.
+/// With `--durability interval`, a node that stops while its disk is behind must also write the edits that are still
+/// staged.
 #[test]
 #[ignore = "long: restarts nodes or waits for timeouts"]
 fn what_was_answered_is_there_after_an_end_under_load() {

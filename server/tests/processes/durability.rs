@@ -158,8 +158,8 @@ fn a_node_whose_name_and_records_are_lost_does_not_begin_under_another_name() {
     assert!(output.contains("does not match its checksum"), "{output}");
 }
 
-/// The story: each partition looks at its start for what is not there, and beside large values read 4 MB for that, from
-/// every table: the node read 90 GB before it answered.
+/// At its start each partition looks up absent records. Beside large values, each lookup must not read a 4 MB block
+/// from every table.
 #[test]
 fn a_node_with_large_values_reads_little_at_its_start() {
     let data = tempfile::tempdir().unwrap();

@@ -190,7 +190,7 @@ fn who_was_silent_while_its_copy_was_let_in_is_not_heard_any_more() {
     assert_eq!(copied.client().until("DOT.WITH STRICT SET k v", |reply| reply == "OK"), "OK");
 }
 
-/// The story: whoever gave a wrong address with `--join` could not get at his keys any more, without it neither.
+/// A start with a wrong `--join` address must not lock the operator out of the node's keys.
 #[test]
 #[ignore = "long: restarts nodes or waits for timeouts"]
 fn a_node_that_finds_nobody_to_join_is_what_it_was() {
@@ -204,7 +204,7 @@ fn a_node_that_finds_nobody_to_join_is_what_it_was() {
     assert_eq!(Process::serve(data.path(), &[]).client().run("GET mine"), "kept");
 }
 
-/// The story: a dead node was removed, and its supervisor started it again. It said `OK` to writes of which nobody heard.
+/// A removed node that its supervisor restarts must not acknowledge writes.
 #[test]
 #[ignore = "long: restarts nodes or waits for timeouts"]
 fn a_node_that_was_removed_while_it_was_dead_takes_no_client_any_more() {
@@ -228,8 +228,8 @@ fn a_node_that_was_removed_while_it_was_dead_takes_no_client_any_more() {
     c.until_logged("it was removed from the cluster while it was unreachable");
 }
 
-/// The story: the link was there still when the cut was over. The node that had been removed meanwhile went on for good,
-/// and said `OK` to writes of which nobody heard. What it had, nobody could look at any more.
+/// A node that is removed during a netsplit must stop acknowledging writes even if its links survive, and its data must
+/// stay readable.
 #[test]
 #[ignore = "long: restarts nodes or waits for timeouts"]
 fn a_node_that_was_removed_while_it_was_cut_off_ends_when_it_is_heard_and_can_be_looked_at_alone() {
@@ -256,8 +256,7 @@ fn a_node_that_was_removed_while_it_was_cut_off_ends_when_it_is_heard_and_can_be
     assert_eq!(alone.client().info("members"), "1");
 }
 
-/// The story: somebody had tried a node alone before he joined it to the others, and what he had written was theirs from
-/// then on.
+/// Keys written to a standalone node must not slip into the cluster that it later joins.
 #[test]
 fn keys_of_a_lone_time_come_along_only_if_that_is_asked_for() {
     let dirs = three_directories();
@@ -314,8 +313,7 @@ fn commands_pipelined_at_any_node_take_effect_in_their_order() {
     }
 }
 
-/// The story: what is long goes between nodes by a connection of its own. A short value that was written behind a long
-/// one arrived before it, and was replaced by it; and a read behind it showed what had been there before.
+/// Large values travel on their own connection. A later small write or read of the key must not overtake them.
 #[test]
 fn a_long_value_is_neither_overtaken_nor_overtakes() {
     let dirs: Vec<_> = (0..3).map(|_| tempfile::tempdir().unwrap()).collect();
@@ -366,8 +364,7 @@ fn a_node_that_starts_empty_at_the_address_of_a_lost_one_takes_its_place() {
     }
 }
 
-/// The story: a firewall, or a wrong `--peer-advertise`, left a node waiting for ever without a word, while the cluster had
-/// given it half of its partitions.
+/// A node that is unreachable at its advertised address must say so, and must not be given partitions.
 #[test]
 fn a_node_that_the_others_cannot_reach_is_told_so_and_is_no_member() {
     let dirs = [(); 2].map(|()| tempfile::tempdir().unwrap());
@@ -404,8 +401,8 @@ fn copy(from: &Path, to: &Path) -> std::io::Result<()> {
     Ok(())
 }
 
-/// The story: what fills a replica comes in large frames, and the first of them came while the node that joined did not
-/// know yet who sent them. A stranger's may not be so large: it ended the connection.
+/// The first large frames of a bootstrap may arrive before the joining node knows their sender, whose frames it then
+/// limits as a stranger's.
 #[test]
 fn a_node_that_joins_is_filled_without_a_broken_connection() {
     let data = tempfile::tempdir().unwrap();

@@ -99,8 +99,8 @@ fn clients_of_the_other_nodes_notice_nothing_of_one_that_is_asked_to_end() {
     assert!(refused.is_empty(), "{} of them, such as {:?}", refused.len(), refused.first());
 }
 
-/// The story: a node stood still for some seconds, and then carried out what it had been passed on before. Writes whose
-/// clients had been told that they failed replaced what those clients had written since.
+/// After a stall, a node must not execute forwarded writes whose clients were told that they failed: they would replace
+/// newer ones.
 #[test]
 fn what_was_given_up_does_not_replace_what_was_written_since() {
     let data = tempfile::tempdir().expect("a folder");
@@ -129,8 +129,7 @@ fn what_was_given_up_does_not_replace_what_was_written_since() {
     }
 }
 
-/// The story: `GETSET` was nil and `SETNX` 1 for a key that was there: its owners were down, and the node that stood in for
-/// them had never heard of it. `APPEND` left only what it had appended.
+/// A stand-in that has never seen a key must not treat it as absent in `GETSET`, `SETNX` or `APPEND`.
 #[test]
 fn where_no_owner_answers_nothing_is_decided_by_what_is_not_found() {
     let data = tempfile::tempdir().unwrap();
@@ -182,7 +181,7 @@ fn where_no_owner_answers_nothing_is_decided_by_what_is_not_found() {
     assert_eq!(client.run(&format!("RPUSH {second}l a")), "1");
     assert_eq!(client.run(&format!("SET {third} w")), "OK");
     assert_eq!(client.run(&format!("APPEND {third} w")), "2");
-    // The story: one field that was written there had all others taken for absent, and `HSETNX` replaced them.
+    // One field written at the stand-in does not make the others absent for `HSETNX`.
     let [hash, ranking] = [&keys[3], &keys[4]];
     assert_eq!(client.run(&format!("HSET {hash} c 3")), "1");
     assert_eq!(client.run(&format!("HGET {hash} c")), "3");

@@ -85,7 +85,7 @@ fn a_strict_connection_does_not_read_what_has_siblings() {
     assert_eq!(client.run("GET set"), "WRONGTYPE Operation against a key holding the wrong kind of value");
 }
 
-/// The story: the frames went on in RESP2, where nobody can tell them from replies: from then on each reply was the one before.
+/// In RESP2 a push frame looks like a reply, and would shift every later reply by one.
 #[test]
 fn contexts_are_told_as_long_as_the_protocol_can_and_the_client_listens() {
     let data = tempfile::tempdir().expect("a directory");

@@ -50,7 +50,7 @@ fn until_told(subscriber: &mut Client, event: &str, key: &str) {
     }
 }
 
-/// The story: a proxy that keeps its routes in keys followed the events of one node, and missed two changes of three.
+/// A subscriber at one node must get the events of keys that other nodes coordinate.
 #[test]
 fn a_subscriber_of_one_node_is_told_of_all_writes_once_where_that_is_wanted() {
     let data = tempfile::tempdir().unwrap();

@@ -23,7 +23,7 @@ fn one_client_too_many_is_told_so_and_let_go() {
     assert_eq!(node.client().run("PING"), "PONG");
 }
 
-/// The story: all of six who came in the same moment were let in, as none had been counted yet.
+/// Clients that connect at the same moment must each be counted before the next is admitted.
 #[test]
 fn of_many_who_come_at_once_no_more_are_let_in_than_may_be() {
     let data = tempfile::tempdir().expect("a directory");
@@ -120,8 +120,7 @@ fn replies_that_a_client_does_not_take_are_among_what_it_has_in_buffers() {
     assert_eq!(watcher.run("GET absent"), "(nil)");
 }
 
-/// The story: 50,000 keys in one `MSET` were asked of the other nodes at once, and most requests ended before their turn
-/// came.
+/// The 50,000 keys of one `MSET` must not be sent to other nodes at once, or most requests time out in the queue.
 #[test]
 fn a_command_of_very_many_keys_is_carried_out_in_a_cluster() {
     const KEYS: usize = 50_000;
@@ -135,7 +134,7 @@ fn a_command_of_very_many_keys_is_carried_out_in_a_cluster() {
     assert_eq!(b.client().run("DBSIZE"), KEYS.to_string());
 }
 
-/// The story: a reply that came while its client had nothing else to do counted for ever, and idle clients were sent away.
+/// A reply that has been sent must stop counting, or idle clients are disconnected.
 #[test]
 fn a_client_that_has_taken_its_replies_has_nothing_in_buffers() {
     let _alone = alone_on_the_disk();
@@ -164,8 +163,7 @@ fn what_a_client_has_the_node_keep_is_among_what_it_has_in_buffers() {
     }
 }
 
-/// The story: one worker read a long value a thousand times for the connections of another, whose clients took nothing. What
-/// came while a reply was being written was not counted, and the node grew by three gigabytes.
+/// Answers that arrive from another worker while a reply is being written count against the memory limit too.
 #[test]
 fn replies_of_another_worker_count_as_they_come() {
     let data = tempfile::tempdir().expect("a directory");

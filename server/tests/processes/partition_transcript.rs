@@ -105,7 +105,7 @@ fn both_sides_of_a_partition_write_and_nothing_is_lost() {
     };
     a.until("DOT.EXPLAIN cart", gone);
 
-    // The same command starts the nodes again, with their data; the story: not once a fourth had joined them.
+    // The same command starts the nodes again, with their data, also after a fourth has joined.
     let join = format!("127.0.0.1:{}", port + 10_000);
     let fourth = Process::serve(&data.path().join("d"), &["--join", &join, "--name", "d"]);
     fourth

@@ -306,8 +306,7 @@ fn clients_come_by_tls_and_need_a_certificate_if_that_is_asked_for() {
     assert_eq!(ping(true).expect("it works"), "+PONG\r\n");
 }
 
-/// The story: a stray node of another cluster at the address of a member that was down: every other member was refused
-/// there, and ended.
+/// A node of another cluster at a dead member's address refuses the members that dial it. They must keep running.
 #[test]
 #[ignore = "long: restarts nodes or waits for timeouts"]
 fn members_outlive_a_stranger_at_the_address_of_one_of_them() {
@@ -365,8 +364,7 @@ fn way(from: u16, to: u16) -> Arc<AtomicUsize> {
     stuck
 }
 
-/// The story: a connection that stood and let nothing through was never given up, though a new one worked at once: the
-/// nodes were apart for as long as it stood, and if it was the one for bulk, thought that all was well.
+/// A connection that stays open but carries nothing must be replaced, the bulk connection too.
 #[test]
 #[ignore = "long: restarts nodes or waits for timeouts"]
 fn a_connection_on_which_nothing_comes_is_replaced() {
@@ -393,7 +391,7 @@ fn a_connection_on_which_nothing_comes_is_replaced() {
     assert_eq!(at_a.run("DOT.WITH STRICT GET k"), "v");
 }
 
-/// The story: a frame was announced longer than it was, and everything that its sender said afterwards was taken for the rest.
+/// A frame that is announced longer than it is must not swallow all later ones.
 #[test]
 #[ignore = "long: restarts nodes or waits for timeouts"]
 fn a_frame_that_does_not_come_to_its_end_ends_its_connection() {
@@ -407,7 +405,7 @@ fn a_frame_that_does_not_come_to_its_end_ends_its_connection() {
     assert!(is_closed(stream));
 }
 
-/// The story: hundreds of connections that said nothing kept a member that came back waiting for five seconds.
+/// Hundreds of silent connections must not delay a returning member.
 #[test]
 fn a_crowd_that_says_nothing_keeps_nobody_away() {
     let data = tempfile::tempdir().expect("it works");

@@ -45,7 +45,7 @@ fn a_session_goes_on_at_another_node_and_is_told_rather_the_truth_than_something
     assert_eq!(at_c.run("RESET"), "RESET");
     assert_eq!(at_c.run("DOT.WITH MONOTONIC GET cart"), "milk!!");
 
-    // Without a command it is for the connection; the story: a single word was refused.
+    // Without a command it is for the connection, even if it is a single word.
     assert_eq!(at_c.run("DOT.WITH STRICT"), "OK");
     assert!(at_c.run("DOT.WITH RECEIPT").starts_with("ERR RECEIPT applies to a single command"));
     at_a.run("DOT.FAULT CUT c");

@@ -56,8 +56,7 @@ fn what_cannot_be_done_is_said_and_changes_nothing() {
     assert_eq!((client.run("MGET a b"), client.run("DBSIZE")), ("1\n2".to_owned(), "2".to_owned()));
 }
 
-/// The story: on a node alone nothing else was answered before every key had been mapped, for minutes; nor did closing
-/// the client change anything.
+/// A map over all keys of a single node must let other commands through, and stop when its client disconnects.
 #[test]
 fn others_have_their_turn_and_a_sweep_ends_with_its_client() {
     const KEYS: u64 = 5_000;

@@ -69,7 +69,7 @@ fn a_backup_of_a_running_node_makes_a_new_cluster_the_same() {
     assert_eq!(new_client.run("PFCOUNT seen"), "3");
     let siblings = new_client.run("DOT.GET cart");
     assert!(["milk", "bread", "eggs"].iter().all(|value| siblings.contains(value)), "{siblings}");
-    // The story: a plain read showed the oldest afterwards.
+    // The restored siblings keep their order, so that a plain read shows the newest.
     assert_eq!(new_client.run("GET cart"), "eggs");
     assert_eq!(new_client.run("INCR number"), "43");
 
@@ -94,8 +94,8 @@ fn a_backup_of_a_running_node_makes_a_new_cluster_the_same() {
     assert_eq!(empty.client().run("DBSIZE"), "0");
 }
 
-/// The story: a thousand elements went into one command however long they were. No server took it, and with `--replace` the
-/// list that was there had gone by then. Functions and buckets were left behind without a word.
+/// Large elements must be split into commands that a server accepts, since `--replace` has deleted the old list.
+/// Functions and buckets must not be dropped silently.
 #[test]
 fn a_backup_brings_back_long_elements_functions_and_buckets() {
     let data = tempfile::tempdir().unwrap();
@@ -159,7 +159,7 @@ fn a_running_redis_is_imported_into_a_cluster() {
     assert!(partly.contains("is over the limit of "), "{partly}");
     assert_eq!(three[0].client().run("EXISTS long0 long49 long"), "2");
 
-    // The story: of a key that was refused in part, the next import said that it was there.
+    // A partly refused key must not count as present in the next import.
     (0..1_500).for_each(|n| drop(from.call(&["SADD", "wide", &n.to_string()])));
     from.call(&["SADD", "wide", &long]);
     for _ in 0..2 {

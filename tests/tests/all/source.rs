@@ -197,10 +197,7 @@ fn a_doc_comment_opens_with_its_subject() {
                 faults.push(format!("{}:{}: {}", path.display(), at + 1, lines[at]));
             }
         }
-        let tests = text.find("#[cfg(test)]\nmod tests {").unwrap_or(text.len());
-        faults.extend(
-            text[..tests].contains("The story").then(|| format!("{}: a story belongs in a test", path.display())),
-        );
+        faults.extend(text.contains("The story").then(|| format!("{}: a comment tells a story", path.display())));
     }
     assert!(faults.is_empty(), "{faults:#?}");
 }

@@ -19,8 +19,7 @@ fn written(nodes: &mut Nodes, at: usize) -> (NodeId, u64) {
     (author, live.map_or(0, |live| crdt::reading::latest(live).millis().saturating_sub(nodes.now(1).wall_ms)))
 }
 
-/// The story: a clock was an hour ahead. When it had been set, its node went on to date what it wrote by the hour that had
-/// not come yet, and that won over what others wrote beside it.
+/// Once a fast clock is corrected, its node's later writes must not win by their future timestamps.
 #[test]
 fn once_a_clock_is_set_nothing_more_is_dated_ahead() {
     let mut nodes = Nodes::new(3, Settings::default());

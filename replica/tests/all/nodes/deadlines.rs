@@ -58,8 +58,7 @@ fn a_key_that_has_ended_is_hidden_at_once_and_gone_after_a_round() {
     }
 }
 
-/// The story: a site gave 60,000 keys one and the same end, and its clients waited for six seconds then: each round removed
-/// whatever had ended in a tenth of all partitions.
+/// Many keys with one expiry time are removed over several rounds, so that clients do not stall.
 #[test]
 fn keys_that_end_together_are_removed_a_few_at_a_time() {
     let mut one = Nodes::new(1, Settings::default());
@@ -95,8 +94,7 @@ fn a_sweep_spares_a_key_that_the_same_event_has_written_anew() {
     assert_eq!(value(&mut one, 0, "k39"), Some("new".to_owned()));
 }
 
-/// The story: writes took the clock that orders them for the time. That one follows the clocks of other nodes, and one
-/// of which is fast ended keys before their time, where they were written next.
+/// TTLs use the wall clock. The hybrid clock follows other nodes, and a fast one would expire keys early.
 #[test]
 fn a_fast_clock_elsewhere_ends_nothing_here() {
     let mut nodes = nodes();

@@ -15,8 +15,8 @@ fn missing(nodes: &mut Nodes) -> u64 {
     peers.iter().map(|peer| peer.missing_there).sum()
 }
 
-/// The story: clocks are told once they are on disk. With a sync a second, that second's writes counted as missing, and
-/// `dotted status` failed for a cluster that was only busy.
+/// Clocks are reported once they are synced. Writes that only wait for that sync must not count as missing in `dotted
+/// status`.
 #[test]
 fn owners_that_sync_once_a_second_lack_nothing_however_much_is_written() {
     let mut nodes = Nodes::new(3, Settings { durability: Durability::Applied, ..Settings::default() });

@@ -57,8 +57,7 @@ fn one_that_takes_long_is_helped_out_and_asked_last_until_it_is_heard() {
     assert!(three.ask(0, read()).is_empty(), "it is asked again, and is silent still");
 }
 
-/// The story: whoever asked a node that does not own the key waited for the one that coordinates it, for as long as that
-/// stood still.
+/// A node that does not own the key must not wait for a stalled coordinator.
 #[test]
 fn whoever_is_asked_helps_himself_when_one_stands_still() {
     for silent in 0..4 {
@@ -104,8 +103,8 @@ fn with_write_back_what_is_read_is_with_as_many_as_must_answer() {
     }
 }
 
-/// The story: `SET k 0`, `GET k`, .. `SET k 49`, `GET k` in one go on a healthy cluster, and the first `GET` said 49:
-/// the other owner was asked, and had the later writes by then.
+/// In a pipeline of `SET k 0`, `GET k`, .. `SET k 49`, the first `GET` must not return a later value from the other
+/// owner.
 #[test]
 fn a_read_does_not_see_what_its_own_coordinator_wrote_after_it() {
     let mut three = written();
@@ -166,7 +165,7 @@ fn what_an_owner_says_that_has_something_else_counts_for_nothing() {
     }
 }
 
-/// The story: ten clients asked for a long value sixty times each, and a node held all of them until others had answered.
+/// Reads of a large value must not each hold a copy while they wait for other owners.
 #[test]
 fn what_a_read_holds_while_it_waits_is_weighed() {
     let mut nodes = Nodes::new(3, Settings::default());

@@ -52,7 +52,7 @@ fn with_a_first_owner_that_is_filled(count: u128) -> Nodes {
     nodes
 }
 
-/// The story: a lock that somebody held was given again by a node that was just back, and had not heard of it.
+/// A node that has just returned must not grant a lock that was taken while it was away.
 #[test]
 fn one_that_is_being_filled_leaves_writes_to_the_next_owner() {
     let mut nodes = with_a_first_owner_that_is_filled(4);
@@ -102,8 +102,7 @@ fn a_read_that_waits_for_a_node_that_stalls_is_carried_out_by_the_one_that_was_a
     assert!(nodes.answers_of(|nodes| nodes.pass_time(5)).is_empty());
 }
 
-/// The story: `SET k 0`, `GET k`, `SET k 1`, `GET k`, .. in one go on a busy machine, and a `GET` said what was written
-/// behind it: it was carried out where it was asked for, and the other owner had the later write by the time it was
+/// A forwarded `GET` in a pipeline must not see the `SET` behind it, even if the other owner has it by the time it is
 /// asked.
 #[test]
 fn a_read_in_place_of_a_node_that_stalls_does_not_see_what_was_written_behind_it() {
@@ -154,7 +153,7 @@ fn a_write_that_an_owner_passes_on_takes_five_messages_or_four() {
     }
 }
 
-/// The story: `kill -9` of one of three nodes failed writes of other nodes' clients, though both others held them.
+/// Killing one of three nodes must not fail writes that both others hold.
 #[test]
 fn a_write_whose_coordinator_is_gone_is_answered_if_two_others_hold_it() {
     let mut nodes = Nodes::new(3, Settings::default());
@@ -174,8 +173,7 @@ fn a_write_whose_coordinator_is_gone_is_answered_if_two_others_hold_it() {
     assert!(matches!(answers[..], [(RequestId(7), Answer::Written(_))]), "{answers:?}");
 }
 
-/// The story: while nodes were restarted one after another, writes of the others' clients failed, though the node that
-/// ended was about to answer them.
+/// During a rolling restart, a write that the stopping node is about to answer must not fail.
 #[test]
 fn a_write_whose_coordinator_ends_is_answered_by_it() {
     let mut nodes = Nodes::new(3, Settings::default());
@@ -222,8 +220,7 @@ fn commands_around_a_write_whose_coordinator_ends_keep_their_order() {
     }
 }
 
-/// The story: a node stood still for longer than it waits for last words, went on with what was behind them, and then
-/// repeated an earlier write over a later one.
+/// A node that resumes after a stall must not retry an earlier write over a later one.
 #[test]
 fn a_write_that_is_repeated_late_comes_before_what_waited_for_it() {
     let mut nodes = Nodes::new(3, Settings { repeats_writes: RetryPolicy::IfGone, ..Settings::default() });
@@ -238,7 +235,7 @@ fn a_write_that_is_repeated_late_comes_before_what_waited_for_it() {
     assert_eq!(value(&nodes.ask(2, read())).as_deref(), Some("second"));
 }
 
-/// The story: a node that was just back passed a read on to one that ended, and when that was gone, the read failed.
+/// A forwarded read must be retried if its coordinator exits.
 #[test]
 fn a_read_that_was_passed_on_twice_is_asked_of_another_if_the_last_one_is_gone() {
     let mut nodes = Nodes::new(4, Settings::default());
@@ -318,8 +315,8 @@ fn what_was_passed_on_to_a_node_that_has_ended_stays_in_its_order() {
     }
 }
 
-/// The story: a removal that had found nothing waited for the disk of its coordinator, the write behind it did not. When that
-/// node was killed, the removal was repeated, and took what had been acknowledged since.
+/// A delete that found nothing waits for its coordinator's disk. If that node is killed, a retry must not remove a
+/// later acknowledged write.
 #[test]
 fn a_write_is_not_repeated_once_a_later_one_has_been_carried_out() {
     let mut nodes = Nodes::new(3, Settings::default());
@@ -346,8 +343,7 @@ fn a_write_that_was_passed_on_again_in_vain_may_have_taken_effect() {
     assert!(may_take_effect);
 }
 
-/// The story: keys were written while a node was away, and deleted when it was back. `DEL` said 0, and they stayed: that
-/// node coordinated again at once, and did not know of them.
+/// A returning node must not coordinate a `DEL` of keys that it has not yet received: it would reply 0 and leave them.
 #[test]
 fn one_that_was_away_leaves_its_keys_to_the_next_owner_until_it_has_caught_up() {
     let mut nodes = Nodes::new(3, Settings::default());
@@ -371,8 +367,8 @@ fn one_that_was_away_leaves_its_keys_to_the_next_owner_until_it_has_caught_up() 
     assert_eq!(writer(&nodes, &answers), 0, "it knows what there is now");
 }
 
-/// The story: a machine stood still for three seconds, and others took over. What had waited there was decided by old data:
-/// `SET lock .. NX` was `OK` twice. It had seen nobody go.
+/// A paused node sees nobody leave, but others have taken over. It must not decide a queued `SET lock .. NX` by its old
+/// data.
 #[test]
 fn one_that_stood_still_leaves_its_keys_to_the_next_owner_until_it_has_caught_up() {
     let mut nodes = Nodes::new(3, Settings::default());
@@ -416,7 +412,7 @@ fn what_waits_behind_a_read_waits_no_longer_than_it_may() {
     assert!(matches!(&answers[..], [(_, answer)] if failed(answer)), "{answers:?}");
 }
 
-/// The story: right after a write was answered, the keys were listed at another owner, which had not heard of it yet.
+/// A listing right after an acknowledged write must not be served by an owner that lacks the write.
 #[test]
 fn keys_are_counted_where_every_answered_write_is_known() {
     let mut nodes = Nodes::new(3, Settings::default());

@@ -71,8 +71,7 @@ fn what_nobody_has_who_answers_is_waited_for_and_then_said_to_be_missing() {
     assert_eq!(found(answer).0, b"new");
 }
 
-/// The story: a read used to hand what it had found to the nodes that lacked it, cell by cell, ahead of their clocks. A
-/// session that read such a cell was told of a clock without it, and the next node showed it the old value.
+/// Read repair puts a cell ahead of the clock. A session that reads it must not get the old value from the next node.
 #[test]
 fn what_a_read_has_brought_to_a_node_is_counted_there() {
     let mut three = Nodes::new(3, Settings::default());
@@ -109,9 +108,8 @@ fn what_was_seen_to_be_gone_does_not_come_back() {
     assert!(found(still).0.is_empty());
 }
 
-/// The story: a read joins what it has found into the cell of the node that lacked it, ahead of the clock. What had been
-/// replaced there was not remembered, so that a third node, which had the replaced value only, brought it back as a
-/// sibling of its own successor, until the clocks had followed.
+/// Read repair must remember what it replaces. Otherwise a third node brings the old value back as a sibling of its
+/// successor.
 #[test]
 fn what_was_replaced_where_a_read_found_it_is_no_sibling() {
     for read in [Read::Cells(vec![CellId::value()]), Read::All] {

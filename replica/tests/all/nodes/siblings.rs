@@ -15,8 +15,7 @@ fn siblings(nodes: &mut Nodes) -> Vec<usize> {
     (0..3).map(of_one).collect()
 }
 
-/// The story: one command of 20 KB, with 2,000 values for one key, kept the other owners busy for over a minute. They took
-/// each event in by itself, and each time compared every sibling with every other.
+/// Replicas must apply thousands of siblings of one key together: comparing all pairs for each event takes minutes.
 #[test]
 #[ignore = "long: many events"]
 fn siblings_that_are_written_at_once_are_taken_in_at_once() {

@@ -49,8 +49,7 @@ fn a_write_that_no_owner_hears_of_is_kept_by_others_and_handed_over_when_they_ar
     }
 }
 
-/// The story: while an owner was away, everybody seemed to have events that the others lacked: old ones of partitions in
-/// which they only stood in.
+/// Old events of partitions in which a node only stood in must not count as missing elsewhere.
 #[test]
 fn who_stands_in_lacks_nothing_of_what_it_was_never_to_have() {
     let mut nodes = five();
@@ -66,7 +65,7 @@ fn who_stands_in_lacks_nothing_of_what_it_was_never_to_have() {
     assert!(peers.iter().all(|peer| peer.missing_here == 0), "{peers:?}");
 }
 
-/// The story: a node that reached no owner answered `DEL` with 0, as it had nothing of the key; and the key stayed.
+/// A node that reaches no owner and holds nothing of a key must not reply 0 to `DEL`.
 #[test]
 fn who_stands_in_does_not_say_that_there_was_nothing_to_remove() {
     let mut nodes = five();
@@ -88,7 +87,7 @@ fn who_stands_in_does_not_say_that_there_was_nothing_to_remove() {
     assert_eq!(shown(&nodes, 0, "cart").as_deref(), Some("milk"));
 }
 
-/// The story: nobody could write while the node was away that the others were being filled from.
+/// Writes must go on while the source of a bootstrap is down.
 #[test]
 fn those_that_are_being_filled_stand_in_for_the_one_that_has_everything() {
     let mut nodes = Nodes::new(3, Settings::default());
@@ -115,8 +114,7 @@ fn those_that_are_being_filled_stand_in_for_the_one_that_has_everything() {
     assert_eq!(shown(&nodes, 0, "cart").as_deref(), Some("milk"));
 }
 
-/// The story: it had said so while the dead owner counted as alive, and was not asked again: the write waited for its
-/// deadline.
+/// A stand-in that declined while the dead owner counted as alive must be asked again, or the write times out.
 #[test]
 fn a_write_that_one_being_filled_holds_is_answered_when_that_one_stands_in() {
     let mut nodes = Nodes::new(3, Settings::default());
@@ -129,7 +127,7 @@ fn a_write_that_one_being_filled_holds_is_answered_when_that_one_stands_in() {
     assert_eq!(written.receipt.nodes(Part::StandIn).count(), 1, "{written:?}");
 }
 
-/// The story: one that was being filled answered first, with what it had got so far, and that made two of two.
+/// A bootstrapping replica's partial answer must not complete a read quorum.
 #[test]
 fn what_one_being_filled_has_got_so_far_is_no_answer_while_an_owner_can_be_asked() {
     let mut nodes = Nodes::new(4, Settings::default());
@@ -289,7 +287,7 @@ fn nobody_stands_in_for_more_than_it_may() {
     assert!(matches!(answer(&nodes.ask(3, set("e"))), Answer::Written(_)));
 }
 
-/// The story: the first node that stood in was full, and every write failed beside others that had room.
+/// If the first stand-in is full, the write goes to one that has room.
 #[test]
 fn where_the_first_that_stands_in_is_full_the_next_one_does() {
     let mut nodes = Nodes::new(5, Settings { stand_in_bytes: 1_500, ..Settings::default() });
@@ -325,7 +323,7 @@ fn one_that_was_full_stands_in_again_once_it_has_handed_over_or_may_keep_more() 
     }
 }
 
-/// The story: a removal had room where the value before it had none, and the value stayed.
+/// If a value went to the next stand-in for lack of room, its removal must go there too.
 #[test]
 fn what_would_fit_follows_what_did_not() {
     let mut nodes = Nodes::new(5, Settings { stand_in_bytes: 1_500, ..Settings::default() });
@@ -478,7 +476,7 @@ fn a_clock_is_told_only_when_what_it_counts_is_on_disk() {
     assert!(tells(&nodes.handle(0, Event::Flushed(upto))), "and told once it is");
 }
 
-/// The story: a node that was cut off from the owners asked its neighbour to stand in. That one heard them, and refused.
+/// A neighbour that is asked to stand in, but can reach an owner, must forward the request instead of refusing it.
 #[test]
 fn who_is_asked_to_stand_in_and_hears_an_owner_is_the_way_to_it() {
     let mut nodes = five();

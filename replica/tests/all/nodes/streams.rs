@@ -48,7 +48,7 @@ fn the_next_range_waits_until_there_is_room_for_it() {
     assert!(streamed(three.handle(0, Event::Due)).is_empty(), "nobody waits");
 }
 
-/// The story: on a busy node ranges came more seldom than their receiver waits for one, and it began anew, for ever.
+/// A transfer whose ranges arrive more slowly than the receiver's timeout must not restart for ever.
 #[test]
 fn however_slow_it_is_a_range_follows_within_half_a_second() {
     let mut three = filled(1);
@@ -89,7 +89,7 @@ fn what_a_key_with_a_long_name_lacks_is_streamed_when_its_events_are_many() {
     assert!(matches!(sent[..], [(_, Message::MustStream(_))]), "{} messages", sent.len());
 }
 
-/// The story: who could not read what it was to stream said nothing, and was asked for it for ten minutes.
+/// A source that cannot read a range must say so, or the receiver keeps asking it.
 #[test]
 fn what_one_owner_cannot_read_is_streamed_by_the_other() {
     for damaged in 0..2 {
@@ -113,8 +113,7 @@ fn what_one_owner_cannot_read_is_listed_by_the_next() {
     assert_eq!(keys.len(), 500);
 }
 
-/// The story: what a large set had gained was cut by key, and did not fit into one answer: the whole partition was
-/// streamed for two thousand members.
+/// A few new members of a large set must not cause a transfer of the whole partition.
 #[test]
 fn what_a_large_set_has_gained_is_handed_over_without_the_rest() {
     let mut three = Nodes::new(3, Settings { answer_bytes: RANGE_BYTES, ..Settings::default() });
@@ -161,7 +160,7 @@ fn who_could_not_read_it_is_asked_again_after_a_while() {
     assert!(asks(Message::MustStream(partition())));
 }
 
-/// The story: whoever took long to take a range in got it again every two seconds, and took the longer.
+/// A slow receiver must not be sent the same range again while it is still applying it.
 #[test]
 fn what_is_on_its_way_is_not_sent_again() {
     let mut three = filled(u64::MAX);

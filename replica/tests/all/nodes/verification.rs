@@ -77,8 +77,7 @@ fn a_key_that_one_replica_has_lost_is_written_anew_and_nobody_else_loses_it() {
     }
 }
 
-/// A call that failed after it had written used to cost the node its sums: until its next scrub, a day later, nothing
-/// was compared.
+/// A call that fails after it has written must keep the checksums, or nothing is compared until the next scrub.
 #[test]
 fn what_is_lost_after_a_call_that_failed_half_way_is_found_all_the_same() {
     let mut nodes = three();
@@ -125,8 +124,7 @@ fn a_record_that_does_not_decode_is_given_up_and_filled_from_the_others() {
     assert!(alarms.iter().any(|alarm| alarm.contains("the record of key \"cart\" is unreadable")), "{alarms:?}");
 }
 
-/// The scrub used to put an empty record in the place of one that did not decode: under a clock that knew the value,
-/// and the next read took it for removed, everywhere.
+/// The scrub must not replace an unreadable record by an empty one: the clock covers its value, so that is a removal.
 #[test]
 fn reads_before_a_damaged_record_is_healed_do_not_spread_the_damage() {
     for at in 0..3 {
@@ -148,8 +146,7 @@ fn reads_before_a_damaged_record_is_healed_do_not_spread_the_damage() {
     }
 }
 
-/// The story: in the place of a record that could not be read the next write put one that knew of no other cells. They
-/// were still there, and no removal found them any more.
+/// A write over an unreadable key record must keep count of the key's other cells, or no removal would find them.
 #[test]
 fn a_key_whose_own_record_is_damaged_keeps_its_cells() {
     for at in 0..3 {
@@ -168,8 +165,7 @@ fn a_key_whose_own_record_is_damaged_keeps_its_cells() {
     }
 }
 
-/// The story: whoever went over what removed counters leave met the damaged record, gave up, and forgot its sums with all
-/// else: again in every round, and there was nothing to compare and heal by.
+/// The cleanup of counter resets must not discard the partition's checksums at a damaged record: healing needs them.
 #[test]
 fn what_is_damaged_while_something_is_cleared_away_is_healed_all_the_same() {
     for at in 0..3 {
@@ -236,9 +232,8 @@ fn what_was_removed_is_not_taken_for_lost() {
     assert_eq!((0..3).find_map(|at| shown(&nodes, at, "cart")), None);
 }
 
-/// The story: a stream was begun late, by a node that had what it lacked by other ways when the source was lost. Nobody
-/// told it anything more in a quiet cluster: it asked others for every read ever after, and nothing was compared any
-/// more.
+/// A transfer whose source is lost must end if the node has caught up by other means. Otherwise it forwards reads and
+/// skips verification for ever.
 #[test]
 fn a_replica_that_gave_up_a_stream_it_no_longer_needed_is_read_again() {
     let mut three = Nodes::new(3, Settings::default());
@@ -306,8 +301,7 @@ fn what_a_partition_takes_is_known_without_reading_it() {
     assert_eq!(nodes.alarms(), Vec::<String>::new());
 }
 
-/// The story: a difference was followed only after twenty seconds without a write, and partitions that are written to
-/// were never healed.
+/// A partition must be healed even while it is being written.
 #[test]
 fn what_one_replica_has_lost_is_found_while_others_keys_are_written() {
     let mut nodes = three();
@@ -326,8 +320,8 @@ fn by_one(key: &str, write: Write) -> Request {
     Request { quorum: Quorum::of(1), ..request(key, Operation::Write(write)) }
 }
 
-/// The story: a read joined a value whose author then lost it with its disk. One owner showed it and the others did not, for
-/// good; and sessions waited there for an event that nobody had.
+/// Read repair spreads a value whose author then loses its disk. The owners must converge, and sessions must not wait
+/// for the lost event.
 #[test]
 fn what_a_read_has_joined_and_its_author_has_lost_is_shown_by_all() {
     let mut nodes = Nodes::new(3, Settings { verify_every_ms: 500, ..Settings::default() });
@@ -353,8 +347,7 @@ fn what_a_read_has_joined_and_its_author_has_lost_is_shown_by_all() {
     assert!(matches!(nodes.ask(0, session)[..], [(_, Answer::Found(_))]));
 }
 
-/// The story: places that had to remember a removal until a node was back were written once more every second, for as long as
-/// it was away.
+/// A residual that waits for an absent node must not be rewritten every second.
 #[test]
 fn what_waits_for_a_node_that_is_away_is_not_written_again() {
     let mut nodes = Nodes::new(3, Settings::default());

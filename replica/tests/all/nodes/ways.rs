@@ -57,7 +57,7 @@ fn nor_where_the_way_changes_for_the_node_between() {
     assert_eq!(shown(&nodes.ask(0, get())), "second");
 }
 
-/// The story: the first was repeated behind the second, which had waited for it.
+/// The first write must not be retried after the second, which waited for it.
 #[test]
 fn a_write_that_is_repeated_stays_before_those_that_waited_for_it() {
     let mut nodes = Nodes::new(5, Settings { repeats_writes: RetryPolicy::IfGone, ..Settings::default() });

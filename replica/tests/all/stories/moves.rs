@@ -325,8 +325,8 @@ fn who_may_have_owned_it_by_a_layout_that_was_missed_is_asked_before_a_strict_wr
     assert!(machines[0].has_answered, "all have said what they are");
 }
 
-/// The story: to an owner that had slept through a layout everybody might have owned the partition. A dead node never
-/// said that it had not, and strict writes failed until it was removed.
+/// An owner that missed a layout suspects every member of being a former owner. A dead member must not then fail all
+/// strict writes.
 #[test]
 fn a_dead_node_that_never_owned_the_partition_blocks_no_strict_write_to_it() {
     for owners in [1, 3] {
@@ -364,8 +364,8 @@ fn is_strict_write_acknowledged(machines: &mut [Machine]) -> bool {
     machines[0].has_answered
 }
 
-/// The story: it had missed no layout, so it knew of no former owners, and said so. Their strict reads missed what was
-/// acknowledged on its word.
+/// A node that has missed no layout may still not know the former owners. Strict reads that trusted it would miss
+/// acknowledged writes.
 #[test]
 fn who_joins_does_not_vouch_for_what_was_before_its_time() {
     let mut machines = one_who_waits_for_two();
@@ -375,7 +375,7 @@ fn who_joins_does_not_vouch_for_what_was_before_its_time() {
     assert!(!is_strict_write_acknowledged(&mut machines));
 }
 
-/// The story: by being removed they became former owners, and were waited for until the picture changed once more.
+/// Removed nodes must not be waited for as former owners.
 #[test]
 fn nobody_waits_for_owners_that_were_removed() {
     let mut machines = cluster(&[1, 2, 3], &[1, 2, 3], 3);

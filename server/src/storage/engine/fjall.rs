@@ -364,8 +364,8 @@ mod tests {
         is_there(open(EngineKind::Fjall, folder.path()).unwrap().as_ref());
     }
 
-    /// The story: a journal in which nothing stood yet was removed, to have fjall make a new one. It then numbers its batches
-    /// from 0 again, beside tables that it had numbered higher, and forgets at the next opening what was written since.
+    /// An empty journal beside tables must stay. With a new one fjall numbers its batches from 0, and the next open
+    /// drops them.
     #[test]
     fn what_is_written_beside_an_empty_journal_and_tables_is_there_at_the_next_opening() {
         let folder = tempfile::tempdir().unwrap();

@@ -229,8 +229,7 @@ mod tests {
     use super::{Entry, HighWater};
     use crate::storage::engine::{EngineKind, Sync, open};
 
-    /// The story: a node whose ledger was gone took its own records for another release's, whatever it was told to do
-    /// about damage.
+    /// A missing ledger is damage, not a sign of another release.
     #[test]
     fn records_whose_ledger_is_gone_are_damaged() {
         for (kind, name) in [(EngineKind::Fjall, "records"), (EngineKind::Redb, "records.redb")] {

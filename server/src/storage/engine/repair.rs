@@ -192,8 +192,8 @@ mod tests {
         assert_eq!((read(), mended.exists()), (None, false), "the old ones were still there: it is done again");
     }
 
-    /// The story: the mark was made once the mended records had their name. A node that was killed in between would have
-    /// taken half-filled partitions for whole ones at the next repair.
+    /// The mark must precede the rename. After a kill in between, the next repair would take partial partitions for
+    /// whole ones.
     #[test]
     fn mended_records_say_that_others_fill_them_from_the_beginning() {
         let (folder, kind) = (tempfile::tempdir().unwrap(), EngineKind::Fjall);
@@ -209,8 +209,7 @@ mod tests {
         assert!(!is_refilled(kind, folder.path()));
     }
 
-    /// The story: a block of an old table was damaged, in which nothing stood that had not been written anew since. All
-    /// could be read, and the repair left out whatever any table had in the range of that block.
+    /// A damaged block whose records have all been overwritten must not cost the newer records in its range.
     #[test]
     fn beside_a_damaged_block_what_other_tables_have_is_kept() {
         let (folder, kind) = (tempfile::tempdir().unwrap(), EngineKind::Fjall);

@@ -177,8 +177,7 @@ fn a_store_that_has_lost_what_it_wrote_last_is_not_opened_as_if_it_had_not() {
     }
 }
 
-/// The story: a node was killed between writing a batch and noting so, started, and ended before it wrote anything. The
-/// ledger then knew of the last batch and not where it ended: a healthy store was taken for damaged.
+/// A node is killed between a batch and its ledger entry, restarts, and stops without writing. The store is healthy.
 #[test]
 fn a_start_that_ends_before_it_writes_leaves_a_store_whose_ledger_was_one_behind_as_it_was() {
     for kind in ON_DISK {

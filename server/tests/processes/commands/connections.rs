@@ -87,8 +87,7 @@ fn whoever_waits_is_told_from_any_node_and_takes_nothing_when_gone() {
     assert_eq!(three.client(0).run("LRANGE jobs 0 -1"), "two");
 }
 
-/// The story: all were woken at once, and whoever was quickest took the element. Of workers that came back at once, some
-/// had all jobs.
+/// If all blocked clients were woken at once, the quickest would get every job.
 #[test]
 fn who_has_waited_longest_is_served_first() {
     let data = tempfile::tempdir().unwrap();
@@ -234,7 +233,7 @@ fn a_key_of_another_type_keeps_no_blocked_client_from_what_is_there() {
     }
 }
 
-/// The story: `nc -N` closes its sending side behind the last command. What stood behind `EXEC` was not carried out.
+/// `nc -N` closes its sending side after the last command. Commands after `EXEC` must still run.
 #[test]
 fn what_was_sent_before_the_client_closed_its_side_is_answered() {
     let (node, _data) = alone();
@@ -247,8 +246,7 @@ fn what_was_sent_before_the_client_closed_its_side_is_answered() {
     }
 }
 
-/// The story: messages went out one by one, and nothing was read while there was another: a subscriber that was quick
-/// enough lost two thirds of what was published, and could not leave.
+/// A subscriber that keeps up must get every message, and its commands must be read meanwhile.
 #[test]
 fn who_is_told_much_misses_nothing_and_is_heard() {
     const EACH: usize = 10_000;

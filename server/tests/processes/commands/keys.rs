@@ -18,8 +18,7 @@ fn some_key_is_one_that_there_is() {
     (0..20).for_each(|_| assert_eq!(client.run("RANDOMKEY"), "k"));
 }
 
-/// The story: where nothing waited for the disk, one round of `FLUSHALL` followed the other. With a million keys, nobody else
-/// was answered for six seconds.
+/// `FLUSHALL` must yield between its rounds even if none waits for the disk.
 #[test]
 fn others_are_answered_while_everything_is_removed() {
     let data = tempfile::tempdir().unwrap();

@@ -329,8 +329,8 @@ fn of_types_that_were_written_at_once_either_can_be_kept() {
     at_a.until("DOT.CONFLICTS 0 COUNT 10000", |found| found == "0");
 }
 
-/// The story: a key was emptied from two sides, or removed on one and given a deadline on the other. The deadline was left, and
-/// took away what was written under that name afterwards.
+/// A key is emptied from two sides, or deleted on one and given a TTL on the other. The leftover TTL must not expire a
+/// later write.
 #[test]
 fn a_deadline_that_has_lost_its_key_ends_no_later_one() {
     let three = Three::start();

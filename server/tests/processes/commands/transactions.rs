@@ -55,7 +55,7 @@ fn a_transaction_takes_commands_that_have_keys_in_one_slot_and_says_what_it_does
     client.run("CONFIG SET cross-slot-transactions 0");
     let said = pipeline(&mut client, &["MULTI", "SET a 1", "SET b 2", "EXEC"]);
     assert!(said[3].starts_with("CROSSSLOT"), "{said:?}");
-    // The story: what was to be held by three nodes was in a transaction held by one, and answered `OK`.
+    // A transaction must not weaken the quorum that a key asks for.
     let said = pipeline(&mut client, &["MULTI", "DOT.WITH PW 3 SET k w", "EXEC", "GET k"]);
     let refused = "ERR DOT.WITH applies to a whole transaction: use DOT.WITH .. EXEC";
     assert_eq!((said[1].as_str(), said[2].starts_with("EXECABORT"), said[3].as_str()), (refused, true, "(nil)"));
@@ -212,7 +212,7 @@ fn functions_that_were_loaded_at_one_node_are_called_at_every_other() {
     three.client(0).until("FCALL twice 1 a", |said| said == "ERR Function not found");
 }
 
-/// The story: redis-py sends every pipeline as a transaction. One `MSET` with a value too few voided all the rest of it.
+/// redis-py sends every pipeline as a transaction. An `MSET` that lacks a value must not discard the rest.
 #[test]
 fn a_command_of_a_transaction_that_is_wrong_keeps_none_of_the_others_back() {
     let (node, _data) = alone();
@@ -231,7 +231,7 @@ fn a_command_of_a_transaction_that_is_wrong_keeps_none_of_the_others_back() {
     assert_eq!(client.run("GET n"), "2");
 }
 
-/// The story: within a transaction, what could not be read there was taken for missing, and `STORE` wrote that.
+/// In a transaction, an unreadable key must not be taken for a missing one and stored as such.
 #[test]
 fn sort_looks_at_keys_of_other_slots_in_a_transaction_too() {
     let (node, _data) = alone();
@@ -243,7 +243,7 @@ fn sort_looks_at_keys_of_other_slots_in_a_transaction_too() {
     assert!(client.run("EVAL return(redis.call('SORT',KEYS[1],'BY','w*')) 1 ids").starts_with("CROSSSLOT"));
 }
 
-/// The story: each of these ended the process. Two took more slots than the interpreter has, one a hundred gigabytes.
+/// Two of these need more stack slots than the interpreter has, and one a hundred gigabytes.
 #[test]
 fn scripts_that_hand_the_server_thousands_of_things_are_refused() {
     let (node, _data) = alone();

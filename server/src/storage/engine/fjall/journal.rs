@@ -414,7 +414,7 @@ mod tests {
         assert_eq!(written, [&bytes[..starts[3]], &bytes[starts[4]..]].concat());
     }
 
-    /// The story: what a mending writes stands in batches of a megabyte, and the next flipped bit cost all of one.
+    /// A repair writes batches of a megabyte. A later flipped bit must not cost a whole one.
     #[test]
     fn one_flipped_bit_costs_one_record_however_many_were_written_with_it() {
         let folder = tempfile::tempdir().unwrap();

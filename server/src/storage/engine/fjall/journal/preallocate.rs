@@ -200,8 +200,8 @@ mod tests {
         assert!(bytes.len() as u64 >= 2 * PIECE_BYTES && bytes[..100_000].iter().all(|byte| *byte == 7));
     }
 
-    /// The story: while the process had no file descriptors left, a new journal was taken for absent, and what had been
-    /// written into it was forgotten: zeros would have gone over it.
+    /// A journal that cannot be opened for lack of file descriptors is not absent: its contents must not be overwritten
+    /// with zeros.
     #[test]
     fn a_journal_that_cannot_be_opened_for_now_may_be_there() {
         const BATCH: usize = 1024 * 1024;
