@@ -10,7 +10,9 @@ use crate::partition::OpenKey;
 use crate::record;
 use crate::store::Txn;
 
-/// A page ends once it is this large, counting `RECORD_BYTES` extra for each record.
+/// A page ends once it is this large, counting `RECORD_BYTES` extra for each record. The first is small, for callers
+/// that stop early, and each further one is four times as large.
+const FIRST_PAGE_BYTES: usize = 8 * 1024;
 const PAGE_BYTES: usize = 512 * 1024;
 const RECORD_BYTES: usize = 64;
 
@@ -23,11 +25,12 @@ pub(super) struct Records {
     page: std::vec::IntoIter<Record>,
     /// The start of the next page, if there may be one.
     from: Option<Vec<u8>>,
+    page_bytes: usize,
 }
 
 impl Records {
     pub(super) fn new(prefix: Vec<u8>) -> Self {
-        Self { prefix, page: Vec::new().into_iter(), from: Some(Vec::new()) }
+        Self { prefix, page: Vec::new().into_iter(), from: Some(Vec::new()), page_bytes: FIRST_PAGE_BYTES }
     }
 
     pub(super) fn next(&mut self, txn: &Txn<'_>) -> Result<Option<Record>, StoreError> {
@@ -38,13 +41,13 @@ impl Records {
             txn.scan(&self.prefix, (&from).max(&self.prefix), &mut |path, record| {
                 page.push((path.to_vec(), record.to_vec()));
                 bytes += RECORD_BYTES + path.len() + record.len();
-                if bytes < PAGE_BYTES {
+                if bytes < self.page_bytes {
                     return ControlFlow::Continue(());
                 }
                 self.from = Some([path, &[0]].concat());
                 ControlFlow::Break(())
             })?;
-            self.page = page.into_iter();
+            (self.page, self.page_bytes) = (page.into_iter(), PAGE_BYTES.min(4 * self.page_bytes));
         }
         Ok(self.page.next())
     }

@@ -241,6 +241,7 @@ impl Task for Compaction {
     async fn run(&mut self, node: &Arc<Node>) -> Result<(), String> {
         let megabytes = || node.disk.table_bytes().unwrap_or(0) >> 20;
         let (before, began) = (megabytes(), Instant::now());
+        let live_before = node.live_bytes.total().unwrap_or(0);
         let compacted = node.disk.compact();
         match &compacted {
             Ok(()) => {
@@ -248,7 +249,9 @@ impl Task for Compaction {
             }
             Err(why) => tracing::error!("the tables could not be compacted: {why}"),
         }
-        Self::usage(node).into_iter().for_each(|usage| self.0.compacted(usage));
+        // Records that were removed meanwhile are still in the tables, as garbage for the next round.
+        let usage = Self::usage(node).map(|usage| Usage { live: usage.live.max(live_before), ..usage });
+        usage.into_iter().for_each(|usage| self.0.compacted(usage));
         compacted.map_err(|why| why.to_string())
     }
 }

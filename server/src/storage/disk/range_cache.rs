@@ -36,7 +36,7 @@ pub(super) struct Limits {
     value_bytes: usize,
     /// What one scan may add. It bounds the cost for a large key that is read only once.
     scan_bytes: usize,
-    /// What a range over its limit keeps at each end.
+    /// What a range over its limit keeps at each end, and how far a scan reads ahead.
     end_bytes: usize,
 }
 
@@ -219,27 +219,36 @@ impl RangeCache {
         Ok(())
     }
 
-    /// Scans a gap between ranges in the store, and caches as much of it as was read and fits.
+    /// Scans a gap between ranges in the store, and caches as much of it as was read and fits. It reads a little beyond
+    /// where the visitor stops, so that a queue needs no seek for each pop.
     fn read(&mut self, scan: &mut Scan<'_, '_>, from: &[u8], end: &[u8]) -> Result<ControlFlow<()>, StoreError> {
         let mut read = Range { start: from.to_vec(), end: end.to_vec(), scanned: self.scans, ..Range::default() };
-        let (mut flow, mut is_caching) = (ControlFlow::Continue(()), scan.room_bytes > 0);
-        let is_cached = is_caching;
-        (scan.source)(from, end, &mut |key, value| {
-            flow = (scan.visit)(key, value);
+        let is_cached = scan.room_bytes > 0;
+        let (mut flow, mut is_caching, mut ahead_bytes) = (ControlFlow::Continue(()), is_cached, 0);
+        let scanned = (scan.source)(from, end, &mut |key, value| {
+            if flow.is_continue() {
+                flow = (scan.visit)(key, value);
+            }
             if is_caching {
                 read.put(key, value, &self.limits);
-                is_caching = flow.is_continue() && read.record_bytes < scan.room_bytes;
+                ahead_bytes += if flow.is_break() { ENTRY_BYTES + key.len() + value.len() } else { 0 };
+                is_caching = ahead_bytes < self.limits.end_bytes && read.record_bytes < scan.room_bytes;
                 match scan.direction {
                     _ if is_caching => {}
                     Direction::Ascending => read.end = after(key),
                     Direction::Descending => read.start = key.to_vec(),
                 }
             }
-            flow
-        })?;
-        if is_cached {
-            scan.room_bytes = scan.room_bytes.saturating_sub(read.record_bytes);
-            self.add(read);
+            if is_caching { ControlFlow::Continue(()) } else { flow }
+        });
+        match scanned {
+            Ok(()) if is_cached => {
+                scan.room_bytes = scan.room_bytes.saturating_sub(read.record_bytes);
+                self.add(read);
+            }
+            // An error beyond what the visitor wanted is none of this scan's.
+            Err(error) if flow.is_continue() => return Err(error),
+            _ => {}
         }
         Ok(flow)
     }
@@ -316,6 +325,7 @@ mod tests {
         cache: RangeCache,
         store: BTreeMap<Vec<u8>, Option<Vec<u8>>>,
         steps: Cell<usize>,
+        seeks: Cell<usize>,
     }
 
     type Found = Vec<(Vec<u8>, Vec<u8>)>;
@@ -330,10 +340,11 @@ mod tests {
             self.cache.edit(key, edit);
         }
 
-        /// Returns the first `count` records, from the cache or from the store alone. The store fails after `steps`.
+        /// Returns the first `count` records, through the cache or from the store alone.
         fn scan(&mut self, range: (&[u8], &[u8]), direction: Direction, count: usize, how: How) -> Option<Found> {
             let source = |from: &[u8], end: &[u8], visit: &mut Visit<'_>| {
                 let mut records = self.store.range::<[u8], _>((Included(from), Excluded(end)));
+                self.seeks.set(self.seeks.get() + 1);
                 let ascends = direction == Direction::Ascending;
                 while let Some((key, value)) = if ascends { records.next() } else { records.next_back() } {
                     self.steps.set(self.steps.get() + 1);
@@ -376,6 +387,7 @@ mod tests {
     enum How {
         Cached,
         Uncached,
+        /// Through the cache, with every third step in the store failing.
         Failing,
     }
 
@@ -423,6 +435,16 @@ mod tests {
                 }
             }
             assert!(cached.steps.get() <= 3_000, "{direction:?}, {backlog}: {} steps", cached.steps.get());
+            assert!(cached.seeks.get() <= if backlog == 0 { 1 } else { 1_000 }, "{} seeks", cached.seeks.get());
+        }
+    }
+
+    #[test]
+    fn an_unreadable_record_fails_only_the_scans_that_need_it() {
+        for (count, is_found) in [(2, true), (3, false)] {
+            let mut cached = Cached::small();
+            (0..5).for_each(|key| cached.edit(&[key], Some(b"")));
+            assert_eq!(cached.scan((&[0], &[9]), Direction::Ascending, count, How::Failing).is_some(), is_found);
         }
     }
 

@@ -18,6 +18,7 @@ use std::ops::Bound;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering as AtomicOrdering};
 use std::sync::{Mutex, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
+use std::time::{Duration, Instant};
 
 use fjall::{AbstractTree as _, Database, Keyspace, KeyspaceCreateOptions, PersistMode};
 use replica::merge_scan;
@@ -47,6 +48,9 @@ const LARGE: &str = "large";
 const CACHE_BYTES: u64 = 32 * 1024 * 1024;
 const LARGE_SHARE_BYTES: u64 = 34 * 1024 * 1024;
 
+/// A flush that takes longer than this has failed.
+const FLUSH_TIME: Duration = Duration::from_secs(60);
+
 /// Returns the cache size. fjall's cache has four shards per processor, and at most 256.
 fn cache_bytes(has_large: bool) -> u64 {
     let processors = std::thread::available_parallelism().map_or(1, usize::from);
@@ -61,6 +65,10 @@ pub(super) struct Fjall {
     ahead: Mutex<Preallocator>,
     folder: PathBuf,
     has_large: AtomicBool,
+    /// Whether the tree is yet to be reopened for large values.
+    must_reopen: AtomicBool,
+    /// Held during a compaction or flush. Reopening would wait for that, and all readers with it.
+    compacting: Mutex<()>,
 }
 
 struct Tree {
@@ -99,7 +107,8 @@ impl Fjall {
         let tree = Tree::open(path, has_large)?;
         let recent = RwLock::new(read_recent(&tree.records, on_damage)?);
         let (tree, has_large) = (RwLock::new(Some(tree)), AtomicBool::new(has_large));
-        Ok(Self { tree, recent, ahead, folder: path.to_owned(), has_large })
+        let (must_reopen, compacting) = (AtomicBool::new(false), Mutex::new(()));
+        Ok(Self { tree, recent, ahead, folder: path.to_owned(), has_large, must_reopen, compacting })
     }
 
     fn on_tree<T>(&self, work: impl FnOnce(&Tree) -> Result<T, EngineError>) -> Result<T, EngineError> {
@@ -262,6 +271,12 @@ impl Engine for Fjall {
         let has_large = self.on_tree(|tree| self.write_to(tree, edits, sync))?;
         if has_large && !self.has_large.swap(true, AtomicOrdering::Relaxed) {
             File::create(self.folder.join(LARGE))?;
+            self.must_reopen.store(true, AtomicOrdering::Relaxed);
+        }
+        if self.must_reopen.load(AtomicOrdering::Relaxed)
+            && let Ok(_no_compaction) = self.compacting.try_lock()
+        {
+            self.must_reopen.store(false, AtomicOrdering::Relaxed);
             self.reopen()?;
         }
         Ok(())
@@ -290,11 +305,24 @@ impl Engine for Fjall {
     }
 
     fn compact(&self) -> Result<(), EngineError> {
+        let _compacting = self.compacting.lock().unwrap_or_else(PoisonError::into_inner);
         self.on_tree(|tree| tree.records.major_compact().map_err(failed))
     }
 
     fn flush(&self) -> Result<(), EngineError> {
-        self.on_tree(|tree| tree.records.rotate_memtable_and_wait().map_err(failed))
+        let _compacting = self.compacting.lock().unwrap_or_else(PoisonError::into_inner);
+        self.on_tree(|tree| {
+            tree.records.rotate_memtable().map_err(failed)?;
+            // fjall's own wait never ends if the flush fails.
+            let began = Instant::now();
+            while tree.records.sealed_memtable_count() > 0 {
+                if began.elapsed() > FLUSH_TIME {
+                    return Err(EngineError::Failed(format!("fjall has not flushed its memtable in {FLUSH_TIME:?}")));
+                }
+                std::thread::sleep(Duration::from_millis(10));
+            }
+            Ok(())
+        })
     }
 
     fn next_place(&self) -> u64 {
@@ -362,6 +390,21 @@ mod tests {
         is_there(engine.as_ref());
         drop(engine);
         is_there(open(EngineKind::Fjall, folder.path()).unwrap().as_ref());
+    }
+
+    #[test]
+    fn the_first_large_value_does_not_wait_for_a_compaction() {
+        use crate::storage::engine::Engine as _;
+        let folder = tempfile::tempdir().unwrap();
+        let (engine, large) = (Fjall::open(folder.path()).unwrap(), vec![0; super::LARGE_BYTES + 1]);
+        let must_reopen_after = |value: &[u8]| {
+            engine.write(&mut std::iter::once((b"K".as_slice(), Some(value))), Sync::Later).unwrap();
+            engine.must_reopen.load(super::AtomicOrdering::Relaxed)
+        };
+        let compaction = engine.compacting.lock().unwrap();
+        assert!(must_reopen_after(&large));
+        drop(compaction);
+        assert!(!must_reopen_after(b"small"));
     }
 
     /// An empty journal beside tables must stay. With a new one fjall numbers its batches from 0, and the next open
