@@ -194,7 +194,7 @@ mod tests {
         assert_eq!(begin(&outbox).len(), 2, "long ones are");
     }
 
-    /// What waits for the reply before it takes room as well.
+    /// Replies that are queued behind an unfinished one count against the limit too.
     #[test]
     fn nothing_begins_while_too_much_waits_for_one_reply() {
         let outbox = Outbox::default();

@@ -34,9 +34,9 @@ pub(super) struct Limits {
     range_bytes: usize,
     /// A larger value stays in the store, and only its key is cached.
     value_bytes: usize,
-    /// What one scan may add. It bounds the cost for a large key that is read only once.
+    /// The most that one scan may add. It bounds the cost for a large key that is read only once.
     scan_bytes: usize,
-    /// What a range over its limit keeps at each end, and how far a scan reads ahead.
+    /// The size of each end that an oversized range keeps, and how far a scan reads ahead.
     end_bytes: usize,
 }
 
