@@ -1,14 +1,12 @@
 //! Loads keys and cells for modification and stores them again, keeping counts, digests and rank indexes up to date.
 
-use std::ops::ControlFlow;
-
 use crate::context::Context;
 use crate::error::StoreError;
 use crate::id::Dot;
 use crate::model::place::{self, CellId, CellKind};
 use crate::pack::key;
 use crate::partition::Partition;
-use crate::partition::cursor::{Cells, Listed};
+use crate::partition::cursor::{Cells, Listed, Records};
 use crate::partition::expiry::Ttls;
 use crate::partition::rank_index::Stand;
 use crate::record::{self, CellState, KeyRecord};
@@ -204,19 +202,11 @@ impl Partition {
 
     /// The keys that have any record, in the partition's order.
     pub(super) fn keys(&self, txn: &Txn<'_>) -> Result<Vec<Vec<u8>>, StoreError> {
-        let prefix = record::keys(self.id);
-        let (mut keys, mut damaged) = (Vec::new(), None);
-        txn.scan(&prefix, &prefix, &mut |path, _| match record::key_in(path) {
-            Ok(key) => {
-                keys.push(key.to_vec());
-                ControlFlow::Continue(())
-            }
-            Err(error) => {
-                damaged = Some(error);
-                ControlFlow::Break(())
-            }
-        })?;
-        damaged.map_or(Ok(keys), Err)
+        let (mut records, mut keys) = (Records::new(record::keys(self.id)), Vec::new());
+        while let Some((path, _)) = records.next(txn)? {
+            keys.push(record::key_in(&path)?.to_vec());
+        }
+        Ok(keys)
     }
 
     /// A cell's logical context in parts: ask it with [`causal::EventSet::contains`].

@@ -2,9 +2,9 @@
 //!
 //! Two replicas of a partition and a node that stands in. The first replica has written in its first run, and starts
 //! again at some time; what it wrote is under way to the others for as long as it likes. The rules are those of
-//! `replica/src/partition/retire.rs` and `stability.rs`. Invariant: whoever has sealed has all of that run that anybody
-//! has - from then on it is told of none of it any more. And from everywhere there is a way to where both replicas have
-//! filled, with the same.
+//! `replica/src/partition/retire.rs` and `stability.rs`. Invariant: a replica that has sealed a run has every event of it
+//! that any node has, and is sent no more. From every state, both replicas can reach one in which they have
+//! filled the run, with equal contents.
 //!
 //! Left out: what is written in later runs, disks but for their loss, streams (one is told all there is at an instant),
 //! and the time that has to pass first: nobody lives on in the first run. A disk is lost only if others have what is on
@@ -204,7 +204,7 @@ impl Runs {
     }
 }
 
-const LACKS_NOTHING: &str = "whoever has sealed has all that anybody has";
+const LACKS_NOTHING: &str = "a replica that has sealed a run has every event of it";
 const AN_END: &str = "from here both replicas can come to fill, with the same";
 
 impl Model for Runs {
