@@ -58,6 +58,8 @@ impl Capabilities {
     pub const WHOLE_COPIES: Self = Self(65_536);
     /// Merges entries according to their [labels](crdt::rules::Label), and increments any finite number.
     pub const LABELS: Self = Self(131_072);
+    /// Reads frames that carry all messages of a turn.
+    pub const TURNS: Self = Self(262_144);
     /// All capabilities of this build.
     pub const OURS: Self = Self(
         Self::READS_WITH_DIGEST.0
@@ -77,7 +79,8 @@ impl Capabilities {
             | Self::FORMERS.0
             | Self::LONG_NAMES.0
             | Self::WHOLE_COPIES.0
-            | Self::LABELS.0,
+            | Self::LABELS.0
+            | Self::TURNS.0,
     );
 
     /// Returns whether the set contains all of `wanted`.

@@ -63,7 +63,7 @@ fn place(actor: &Actor, counter: u64) -> u64 {
 }
 
 /// The dot at an index of a node's row. A seal has the counter 0.
-fn dot_at(node: NodeId, place: u64) -> Dot {
+pub(crate) fn dot_at(node: NodeId, place: u64) -> Dot {
     let incarnation = Incarnation((place >> RUN_BITS) as u32);
     Dot { actor: Actor { node, incarnation }, counter: place & MAX_RUN_EVENTS }
 }

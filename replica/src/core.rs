@@ -7,6 +7,7 @@ mod coordinate;
 mod durability;
 mod in_flight;
 mod interface;
+mod jobs;
 mod previous_owners;
 mod read_budget;
 mod receive;
@@ -27,6 +28,7 @@ use crate::core::clock::MAX_DRIFT_MS;
 use crate::core::coordinate::{Hedges, InPlace, Parked, Pending, WriteBack};
 use crate::core::durability::Held;
 use crate::core::in_flight::InFlight;
+use crate::core::jobs::Jobs;
 use crate::core::previous_owners::PreviousOwners;
 use crate::core::streams::Streams;
 use crate::core::verify::Scrubbing;
@@ -46,6 +48,7 @@ pub use coordinate::HedgeCount;
 pub use interface::{
     Action, Durability, Event, HintStats, LAST_WORDS_MS, MergeReport, Now, RetryPolicy, Settings, TICK_MS,
 };
+pub use jobs::{Job, JobOutcome, JobResult};
 pub use read_budget::{ReadBudget, Reservation};
 
 /// A partition is compared with its other replicas once in so many ticks.
@@ -95,6 +98,7 @@ pub struct Core {
     scrubbing: Scrubbing,
     streams: Streams,
     in_flight: InFlight,
+    jobs: Jobs,
     active_expiry: ActiveExpiry,
     /// Time of the last event.
     handled_ms: u64,
@@ -157,6 +161,7 @@ impl Core {
             scrubbing: Scrubbing::default(),
             streams: Streams::default(),
             in_flight: InFlight::default(),
+            jobs: Jobs::default(),
             active_expiry: ActiveExpiry::default(),
             handled_ms: 0,
             formers,
@@ -199,13 +204,21 @@ impl Core {
             self.was_stopped();
         }
         self.handled_ms = now.mono_ms;
-        let mut step = Step { now, store, out, edits: Edits::new() };
+        let mut step = Step::new(now, store, out);
+        // Most events concern one partition.
+        let mut only = match &event {
+            Event::Client(_, request) => Some(request.partition),
+            Event::Peer(_, message) => Some(message.partition()),
+            _ => None,
+        };
         match event {
             Event::Client(id, request) => self.on_client(&mut step, id, request),
             Event::Peer(from, message) => {
-                let partition = message.partition();
-                self.on_peer(&mut step, from, message);
-                self.resume(&mut step, partition);
+                if let Some(message) = self.jobs.admit(from, message, now) {
+                    let partition = message.partition();
+                    self.on_peer(&mut step, from, message);
+                    self.resume(&mut step, partition);
+                }
             }
             Event::Flushed(seq) => self.on_flushed(&mut step, seq),
             Event::Tick => self.on_tick(&mut step),
@@ -224,9 +237,10 @@ impl Core {
             self.hedge(&mut step);
             self.send_streams(&mut step);
             self.sweep_next(&mut step);
+            only = None;
         }
         if !self.in_place.is_empty() {
-            self.go_on_behind_reads(&mut step);
+            self.go_on_behind_reads(&mut step, only);
         }
         if !self.repeated.is_empty() {
             self.doubt_repeated(&mut step.out[start..]);
@@ -345,6 +359,15 @@ struct Step<'s> {
     store: &'s dyn Store,
     out: &'s mut Vec<Action>,
     edits: Edits,
+    may_start_jobs: bool,
+    /// Whether the last attempt failed because its budget was spent.
+    is_exhausted: bool,
+}
+
+impl<'s> Step<'s> {
+    fn new(now: Now, store: &'s dyn Store, out: &'s mut Vec<Action>) -> Self {
+        Self { now, store, out, edits: Edits::new(), may_start_jobs: true, is_exhausted: false }
+    }
 }
 
 /// The sender of a request.

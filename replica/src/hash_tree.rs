@@ -43,7 +43,11 @@ impl HashTree {
 
     /// Updates the digest of a key. A key without cells has the digest 0. O(1).
     pub fn replace(&mut self, key: &[u8], before: u64, after: u64) {
-        let hash = hash_of(key);
+        self.replace_hashed(hash_of(key), before, after);
+    }
+
+    /// As [`HashTree::replace`], given the key's hash.
+    pub(crate) fn replace_hashed(&mut self, hash: u64, before: u64, after: u64) {
         self.leaves[leaf_of_hash(hash)] ^= contribution(hash, before) ^ contribution(hash, after);
     }
 

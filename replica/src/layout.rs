@@ -121,6 +121,14 @@ impl Replicas {
         self.by_layout.iter().map(|layout| layout.quorum.len() + layout.lost).max().unwrap_or(0) as u8
     }
 
+    /// Returns whether there is one layout, no copy is lost or moving, and every owner is reachable. Any quorum that the
+    /// owners can form is then possible.
+    pub(crate) fn is_healthy(&self, alive: &BTreeSet<NodeId>) -> bool {
+        matches!(self.by_layout[..], [ByLayout { lost: 0, .. }])
+            && self.filling.is_empty()
+            && self.serving.iter().all(|node| alive.contains(node))
+    }
+
     /// The majority for a strict read. It counts lost copies, because a smaller quorum could miss a write that a
     /// majority accepted.
     pub(crate) fn majority_with_lost(&self) -> u8 {

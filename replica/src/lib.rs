@@ -91,8 +91,8 @@ pub use cluster_metadata::{
 };
 pub use context::{Context, MAX_RUN_EVENTS};
 pub use core::{
-    Action, Contents, Core, Durability, Event, HedgeCount, HintStats, LAST_WORDS_MS, MergeReport, Now, ReadBudget,
-    RequestId, Reservation, RetryPolicy, Settings, TICK_MS,
+    Action, Contents, Core, Durability, Event, HedgeCount, HintStats, Job, JobOutcome, JobResult, LAST_WORDS_MS,
+    MergeReport, Now, ReadBudget, RequestId, Reservation, RetryPolicy, Settings, TICK_MS,
 };
 pub use coverage::Sweep;
 pub use detector::HEARTBEAT_MS;
@@ -118,9 +118,9 @@ pub use partition::procedure::{Mapped, NoProcedures, Procedures};
 pub use partition::{Keys, MergeNote, Noted, Start, VisitCell, WriteNote, introduce_anew};
 pub use placement::{MAX_CAPACITY, MAX_ZONE_BYTES, Move, Owners, Plan, Role, plan};
 pub use quorum::{AckLevel, Holder, Part, Quorum, QuorumKind, Receipt};
-pub use record::{CellState, KeyHash, NEVER};
+pub use record::{CellState, KeyHash, LOG_KEY_BYTES, NEVER};
 pub use residual::Residual;
-pub use store::{Batch, BatchSeq, MemoryStore, Store, Visit, merge_scan, prefix_end};
+pub use store::{Batch, BatchSeq, MemoryStore, Store, Visit, merge_scan, prefix_end, removed_prefix};
 
 // Aliases for renamed items.
 #[doc(hidden)]

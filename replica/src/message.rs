@@ -100,8 +100,21 @@ impl Message {
     }
 
     /// Returns whether this is a forwarded request, which needs an answer.
-    pub(crate) fn is_request(&self) -> bool {
+    #[must_use]
+    pub fn is_request(&self) -> bool {
         matches!(self, Message::Forward(..) | Message::ForwardRead(..) | Message::ForwardWrite(..))
+    }
+
+    /// Returns the number of changes in a delta, or of cells in an answer. It tells whether encoding takes long.
+    #[must_use]
+    pub fn parts(&self) -> usize {
+        match self {
+            Message::Delta(.., changes) | Message::DeltaFor(.., changes) | Message::DeltaWritten(.., changes) => {
+                changes.len()
+            }
+            Message::Forwarded(_, _, Answer::Found(found)) => found.cells.len(),
+            _ => 0,
+        }
     }
 
     /// Returns the timeout of a forwarded request, if it has one.

@@ -249,6 +249,11 @@ impl Read {
         Self::Within { kind, from: Some(prefix.into()), below, count }
     }
 
+    /// Returns whether it asks for the cell of a string and nothing else.
+    pub(crate) fn is_of_value(&self) -> bool {
+        matches!(self, Read::Cells(ids) if matches!(&ids[..], [id] if id.kind == CellKind::Value && id.name.is_empty()))
+    }
+
     /// The read to send to other owners.
     pub(crate) fn of_others(&self) -> Self {
         match self {

@@ -26,9 +26,8 @@ use smallvec::SmallVec;
 
 use crate::context::{self, Context, MAX_RUN_EVENTS};
 use crate::error::StoreError;
-use crate::id::{Actor, Cell, Dot, Entry, NodeId, Seen};
+use crate::id::{Actor, Dot, Entry, NodeId, Seen};
 use crate::record::CellState;
-use crate::residual::Residual;
 
 /// The first moment of 2025, as a hybrid clock reading.
 const EPOCH: u64 = 1_735_689_600_000 << 16;
@@ -84,6 +83,7 @@ impl Names {
     }
 }
 
+#[cold]
 fn damaged(why: &str) -> StoreError {
     StoreError(format!("cannot decode packed data: {why}"))
 }
@@ -127,6 +127,11 @@ impl<'n> Packer<'n> {
         self.bytes.push(byte);
     }
 
+    pub(crate) fn array<const N: usize>(&mut self, bytes: [u8; N]) {
+        self.bytes.extend_from_slice(&bytes);
+    }
+
+    #[inline]
     pub(crate) fn number(&mut self, mut rest: u64) {
         while rest >= 0x80 {
             self.bytes.push(rest as u8 | 0x80);
@@ -152,8 +157,12 @@ impl<'n> Packer<'n> {
     }
 
     pub(crate) fn context(&mut self, context: &Context) {
-        self.number(context.stretches().count() as u64);
-        for ((first, _), (_, run)) in context.stretches().zip(context.runs()) {
+        if context.is_empty() {
+            return self.byte(0);
+        }
+        self.number(context.runs().count() as u64);
+        for (node, run) in context.runs() {
+            let first = context::dot_at(node, run.first);
             let actor = self.names.number(&first.actor);
             self.number(actor);
             self.number(first.counter);
@@ -240,12 +249,20 @@ impl<'b> Unpacker<'b> {
         if self.rest.is_empty() { Ok(()) } else { Err(damaged("trailing bytes")) }
     }
 
+    pub(crate) fn array<const N: usize>(&mut self) -> Result<[u8; N], StoreError> {
+        let (first, rest) = self.rest.split_first_chunk().ok_or_else(|| damaged("unexpected end of data"))?;
+        self.rest = rest;
+        Ok(*first)
+    }
+
+    #[inline]
     pub(crate) fn byte(&mut self) -> Result<u8, StoreError> {
         let (first, rest) = self.rest.split_first().ok_or_else(|| damaged("unexpected end of data"))?;
         self.rest = rest;
         Ok(*first)
     }
 
+    #[inline]
     pub(crate) fn number(&mut self) -> Result<u64, StoreError> {
         let (mut number, mut shift) = (0, 0);
         loop {
@@ -360,22 +377,30 @@ impl<'b> Unpacker<'b> {
     }
 
     pub(crate) fn cell(&mut self) -> Result<CellState, StoreError> {
+        let mut cell = CellState::default();
+        self.cell_into(&mut cell).map(|()| cell)
+    }
+
+    /// Fills an empty cell.
+    pub(crate) fn cell_into(&mut self, cell: &mut CellState) -> Result<(), StoreError> {
         let head = self.byte()?;
         let dots = match head >> 1 {
             few @ 0..=2 => usize::from(few),
             3 => self.count()?,
             _ => return Err(damaged("invalid cell header")),
         };
-        let residual = if head & 1 == 1 { self.context()?.into() } else { Residual::default() };
-        let (mut live, mut before) = (Cell::new(), None);
+        if head & 1 == 1 {
+            cell.residual = self.context()?.into();
+        }
+        let mut before = None;
         for _ in 0..dots {
             let dot = self.dot()?;
             if before.replace(dot).is_some_and(|before| before >= dot) {
                 return Err(damaged("dots are not in order"));
             }
-            live.insert(dot, self.entry()?);
+            cell.live.insert(dot, self.entry()?);
         }
-        Ok(CellState { live, residual })
+        Ok(())
     }
 }
 
@@ -476,6 +501,7 @@ mod tests {
         );
         let record = crate::record::KeyRecord {
             digest: crate::model::place::of_cell(&crate::model::place::CellId::value(), &live),
+            value_digest: crate::model::place::of_cell(&crate::model::place::CellId::value(), &live),
             value: CellState { live, residual: crate::Residual::default() },
             ..crate::record::KeyRecord::default()
         };

@@ -31,6 +31,7 @@ mod noted;
 pub(crate) mod procedure;
 mod rank_index;
 pub(crate) mod reduced;
+mod removal;
 mod retire;
 mod stability;
 mod stream;
@@ -77,7 +78,7 @@ use crate::partition::write_elision::Shown;
 use crate::record::{self, DotTable, Meta};
 use crate::store::{BatchSeq, Store, Txn};
 
-pub(crate) use verify::NO_QUESTION;
+pub(crate) use verify::{NO_QUESTION, Scrubbed};
 
 /// The last report from another replica.
 #[derive(Clone, Debug, Default)]
@@ -118,45 +119,56 @@ pub(crate) struct PartitionView {
     pub(crate) roster: Arc<Roster>,
 }
 
-#[derive(Debug)]
+/// One replica of a partition. The fields that every request reads come first, so that they share cache lines.
+#[derive(Clone, Debug)]
+#[repr(C)]
 pub(crate) struct Partition {
     pub(crate) id: PartitionId,
-    me: Actor,
-    /// The approximate size of one answer to a pull or stream request.
-    pub(crate) answer_bytes: usize,
-    pub(crate) cell_bytes: u64,
-    pub(crate) state_bytes: usize,
-    pub(crate) request_bytes: usize,
-    meta: Meta,
-    /// The actor table: maps the numbers in records to actors.
-    names: Names,
-    /// The other replicas: serving and bootstrapping owners.
-    others: Vec<NodeId>,
-    /// Former owners that have not dropped their data yet, and may still bring events.
-    former: Vec<NodeId>,
-    /// Whether this node is a replica. Otherwise it holds data only on behalf of the replicas.
-    is_replica: bool,
-    pub(crate) roster: Arc<Roster>,
-    pub(crate) peers: BTreeMap<NodeId, Peer>,
-    stability: Stability,
-    lately: LagSamples,
-    log: Log,
-    lost: Lost,
-    shown: Shown,
-    sums: Sums,
-    inbound: Option<Inbound>,
-    /// The paths of records that the scrub could not read.
-    pub(crate) unreadable: BTreeSet<Vec<u8>>,
-    /// The last stream source that reported damaged records.
-    pub(crate) unreadable_at: Option<NodeId>,
+    /// Whether this node has started, paused or lost contact with a majority, and not caught up since. Until it has, it
+    /// leaves coordination to another owner if it can, because it would decide on stale state.
+    pub(crate) was_away: bool,
     /// Whether a stream has begun since the copy was last complete. If so, it must not count in reads.
     incomplete: bool,
     /// Whether other owners may have taken writes under a layout that this node skipped. If so, it catches up before it
     /// serves reads.
     pub(crate) is_behind: bool,
-    /// Whether this node has started, paused or lost contact with a majority, and not caught up since. Until it has, it
-    /// leaves coordination to another owner if it can, because it would decide on stale state.
-    pub(crate) was_away: bool,
+    /// Whether this node is a replica. Otherwise it holds data only on behalf of the replicas.
+    is_replica: bool,
+    dirty: bool,
+    me: Actor,
+    /// The last batch that changed anything here: what reads depend on.
+    pub(crate) last_batch: BatchSeq,
+    shown: Shown,
+    pub(crate) request_bytes: usize,
+    /// The other replicas: serving and bootstrapping owners.
+    others: Vec<NodeId>,
+    pub(crate) roster: Arc<Roster>,
+    /// No key expires before this time.
+    next_expiry_ms: Option<u64>,
+    /// The actor table: maps the numbers in records to actors.
+    names: Names,
+    meta: Meta,
+    sums: Sums,
+    /// Rank indexes of large keys.
+    orders: RefCell<Orders>,
+    /// The keys that have expired and are still stored.
+    census: RefCell<Census>,
+    /// The approximate size of one answer to a pull or stream request.
+    pub(crate) answer_bytes: usize,
+    pub(crate) cell_bytes: u64,
+    pub(crate) state_bytes: usize,
+    /// Former owners that have not dropped their data yet, and may still bring events.
+    former: Vec<NodeId>,
+    pub(crate) peers: BTreeMap<NodeId, Peer>,
+    stability: Stability,
+    lately: LagSamples,
+    log: Log,
+    lost: Lost,
+    inbound: Option<Inbound>,
+    /// The paths of records that the scrub could not read.
+    pub(crate) unreadable: BTreeSet<Vec<u8>>,
+    /// The last stream source that reported damaged records.
+    pub(crate) unreadable_at: Option<NodeId>,
     /// Dots merged into cells without being added to the clock. Some may be ahead of it.
     pub(crate) ahead: Context,
     /// The number of unsuccessful attempts to show that no such dot is still live.
@@ -169,19 +181,10 @@ pub(crate) struct Partition {
     debris: bool,
     /// Whether the clock may have caught up with some residuals.
     strip_due: bool,
-    /// No key expires before this time.
-    next_expiry_ms: Option<u64>,
-    /// The keys that have expired and are still stored.
-    census: RefCell<Census>,
     /// Cached expiry states of large keys.
     verdicts: RefCell<Verdicts>,
     /// Cached bounds of lists and streams.
     ends: RefCell<Ends>,
-    /// Rank indexes of large keys.
-    orders: RefCell<Orders>,
-    /// The last batch that changed anything here: what reads depend on.
-    pub(crate) last_batch: BatchSeq,
-    dirty: bool,
     nothing: Context,
 }
 
@@ -250,13 +253,31 @@ impl Partition {
         Ok((names, meta))
     }
 
+    /// Returns a copy for a job, which takes the large caches with it.
+    pub(crate) fn fork(&mut self) -> Self {
+        // Clients may read here while the job runs, so it must not skip writes as unobserved.
+        self.show();
+        let census = self.census.take();
+        let copy = Self { census: census.into(), ..self.clone() };
+        self.orders.swap(&copy.orders);
+        copy
+    }
+
+    /// Takes the state of a job's copy, except for what has been learned here about other nodes meanwhile.
+    pub(crate) fn replace_with(&mut self, copy: Self) {
+        let (peers, ahead) = (std::mem::take(&mut self.peers), std::mem::take(&mut self.ahead));
+        let Self { was_away, asked, cell_bytes, state_bytes, request_bytes, .. } = *self;
+        *self = Self { peers, ahead, was_away, asked, cell_bytes, state_bytes, request_bytes, ..copy };
+    }
+
     /// Sets the memory budget for rank indexes.
     pub(crate) fn keep_orders_within(&mut self, budget: Budget) {
         self.orders.get_mut().within(budget);
     }
 
-    /// Drops the rank indexes that the current event changed, after it was rolled back.
+    /// Ends an event that failed before it changed anything. Drops the rank indexes that it built.
     pub(crate) fn forget_touched_orders(&mut self) {
+        self.sums.settle();
         self.orders.get_mut().forget_touched();
     }
 
@@ -442,7 +463,9 @@ impl Partition {
     pub(crate) fn save_meta(&mut self, txn: &mut Txn<'_>) {
         self.orders.get_mut().settle();
         if std::mem::take(&mut self.dirty) {
-            self.meta.residual = self.meta.residual.minus(&self.meta.clock);
+            if !self.meta.residual.is_empty() {
+                self.meta.residual = self.meta.residual.minus(&self.meta.clock);
+            }
             txn.put(record::meta(self.id), key::pack_meta(&self.meta, &mut self.names));
             for (number, actor) in self.names.take_fresh() {
                 txn.put(record::name(self.id, number), record::encode(&actor));
@@ -455,6 +478,11 @@ impl Partition {
         let tables = [record::keys(self.id), record::cells_of_all(self.id), record::residuals(self.id)];
         let tables = tables.into_iter().chain([record::names(self.id), record::expiry_index(self.id)]);
         for prefix in tables.chain([DotTable::Log.all(self.id), DotTable::Resets.all(self.id)]) {
+            if txn.removes_prefix(&prefix, self.meta.live_keys) {
+                txn.remove_prefix(&prefix);
+                self.dirty = true;
+                continue;
+            }
             let mut paths = Vec::new();
             txn.scan(&prefix, &prefix, &mut |path, _| {
                 paths.push(path.to_vec());

@@ -28,6 +28,9 @@ use crate::residual::Residual;
 
 pub(crate) const VERSION: u8 = 5;
 
+/// The length of the key of a log record. An event is logged once, so a store may assume that such a record is new.
+pub const LOG_KEY_BYTES: usize = 31;
+
 /// The per-partition record.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Meta {
@@ -111,6 +114,8 @@ pub(crate) struct KeyRecord {
     pub(crate) cells: u64,
     /// Exclusive or of the digests of all cells' live dots.
     pub(crate) digest: u64,
+    /// The digest of `value`, which is part of `digest`.
+    pub(crate) value_digest: u64,
 }
 
 impl KeyRecord {
@@ -154,7 +159,7 @@ pub(crate) fn key_hash(key: &[u8]) -> KeyHash {
 }
 
 fn start(table: u8, partition: PartitionId) -> Vec<u8> {
-    let mut key = Vec::with_capacity(64);
+    let mut key = Vec::with_capacity(32);
     key.push(table);
     key.extend_from_slice(&partition.number().to_be_bytes());
     key
@@ -189,19 +194,35 @@ pub(crate) fn cells_of_all(partition: PartitionId) -> Vec<u8> {
     start(b'C', partition)
 }
 
-fn with_key(mut out: Vec<u8>, key: &[u8]) -> Vec<u8> {
-    out.extend_from_slice(&key_hash(key).0.to_be_bytes()[2..]);
-    out.extend_from_slice(&(key.len() as u32).to_be_bytes());
+/// Returns the path of a key in a table, with room for `more` bytes.
+fn of_key(table: u8, partition: PartitionId, (key, hash): (&[u8], u64), more: usize) -> Vec<u8> {
+    let ([p, q], [a, b, c, d, e, f, ..]) = (partition.number().to_be_bytes(), hash.to_be_bytes());
+    let [w, x, y, z] = (key.len() as u32).to_be_bytes();
+    let mut out = Vec::with_capacity(13 + key.len() + more);
+    out.extend_from_slice(&[table, p, q, a, b, c, d, e, f, w, x, y, z]);
     out.extend_from_slice(key);
     out
 }
 
+/// As [`key_record`], given the key with its hash.
+pub(crate) fn hashed_key_record(partition: PartitionId, key: (&[u8], u64)) -> Vec<u8> {
+    of_key(b'K', partition, key, 0)
+}
+
+/// As [`cell`], given the key with its hash.
+pub(crate) fn hashed_cell(partition: PartitionId, key: (&[u8], u64), cell: &CellId) -> Vec<u8> {
+    let mut out = of_key(b'C', partition, key, 1 + cell.name.len());
+    out.push(cell.kind.code());
+    out.extend_from_slice(&cell.name);
+    out
+}
+
 pub(crate) fn key_record(partition: PartitionId, key: &[u8]) -> Vec<u8> {
-    with_key(start(b'K', partition), key)
+    hashed_key_record(partition, (key, hash_of(key)))
 }
 
 pub(crate) fn cells(partition: PartitionId, key: &[u8]) -> Vec<u8> {
-    with_key(start(b'C', partition), key)
+    of_key(b'C', partition, (key, hash_of(key)), 1)
 }
 
 /// A key that sorts after all cells of a key and before those of the next.
@@ -212,10 +233,7 @@ pub(crate) fn after_cells(partition: PartitionId, key: &[u8]) -> Vec<u8> {
 }
 
 pub(crate) fn cell(partition: PartitionId, key: &[u8], cell: &CellId) -> Vec<u8> {
-    let mut out = cells(partition, key);
-    out.push(cell.kind.code());
-    out.extend_from_slice(&cell.name);
-    out
+    hashed_cell(partition, (key, hash_of(key)), cell)
 }
 
 pub(crate) fn residuals(partition: PartitionId) -> Vec<u8> {

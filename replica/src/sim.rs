@@ -69,8 +69,8 @@ use crate::sim::network::{Network, Packet};
 use crate::sim::scene::Stage;
 use crate::{
     Actor, Answer, BatchSeq, Callers, Capabilities, Cluster, ClusterId, Contents, Context, Core, DEFAULT_REPLICAS,
-    Decisions, Dot, Event, HEARTBEAT_MS, Incarnation, Member, Members, MemoryStore, NoProcedures, NodeId, PartitionId,
-    PartitionSet, Procedures, Request, RequestId, TICK_MS,
+    Decisions, Dot, Event, HEARTBEAT_MS, Incarnation, JobResult, Member, Members, MemoryStore, NoProcedures, NodeId,
+    PartitionId, PartitionSet, Procedures, Request, RequestId, TICK_MS,
 };
 
 /// The configuration of a simulation run.
@@ -157,6 +157,8 @@ pub struct Outcome {
     pub delivered: u64,
     /// The number of majority reads that were checked against earlier majority writes.
     pub compared: u64,
+    /// The number of [jobs](crate::Job) whose results were committed.
+    pub jobs: u64,
     /// The number of injected faults of each kind.
     pub faults: BTreeMap<Fault, u64>,
     /// A hash of everything that happened, in order.
@@ -191,6 +193,12 @@ enum What {
         node: usize,
         life: u32,
         upto: BatchSeq,
+    },
+    /// A job's thread is done.
+    Finish {
+        node: usize,
+        life: u32,
+        result: JobResult,
     },
     Ask {
         node: usize,
@@ -234,6 +242,7 @@ impl What {
             | What::Tick { node, .. }
             | What::Beat { node, .. }
             | What::Sync { node, .. }
+            | What::Finish { node, .. }
             | What::Ask { node, .. } => Some(*node),
             _ => None,
         }
@@ -407,7 +416,7 @@ impl<'c> World<'c> {
             joined_in: Incarnation(0),
             running: None,
             kept,
-            disk: Disk::default(),
+            disk: Disk::new(self.nodes.len() % 3 != 1),
             backup: None,
             restored: false,
             is_off: false,
@@ -494,7 +503,8 @@ impl<'c> World<'c> {
                 self.at(self.now_ms + HEARTBEAT_MS, What::Beat { node, life });
             }
             What::Sync { node, life, upto } if self.nodes[node].life == life => self.sync(node, upto),
-            What::Tick { .. } | What::Beat { .. } | What::Sync { .. } | What::Wake { .. } => {}
+            What::Finish { node, life, result } if self.nodes[node].life == life => self.finish(node, result),
+            What::Tick { .. } | What::Beat { .. } | What::Sync { .. } | What::Finish { .. } | What::Wake { .. } => {}
             What::Ask { node, id } => {
                 if let Some(request) = self.requests.get(&id).cloned() {
                     self.core(node, Event::Client(id, request));

@@ -7,10 +7,11 @@ use std::sync::Arc;
 use crate::core::{Action, Core, Step};
 use crate::id::{NodeId, PartitionId};
 use crate::layout::View;
-use crate::message::{Message, Ticket};
+use crate::message::{Change, Message, Ticket};
 use crate::operation::{Failure, Write};
 use crate::partition::{Moment, Order, Partition, Sweep};
 use crate::quorum::AckLevel;
+use crate::store::Txn;
 
 /// The most keys that one sweep removes.
 const KEYS_AT_ONCE: usize = 32;
@@ -54,7 +55,9 @@ impl Core {
         };
         self.active_expiry.next_ms = step.now.mono_ms + REST_MS;
         // Not through `apart`: the event may just have rewritten one of these keys.
-        self.end_keys(step, &view, partition);
+        if !self.jobs.has(partition) {
+            self.end_keys(step, &view, partition);
+        }
     }
 
     /// Returns the time up to which this node may sweep, and on what grounds. `heard_ms` gives the last time at which
@@ -122,7 +125,7 @@ impl Core {
             return;
         };
         let (moment, procedures) = (self.moment(step.now), Arc::clone(&self.procedures));
-        let ended = self.on_partition(step, partition, |p, txn| {
+        let remove = move |p: &mut Partition, txn: &mut Txn<'_>| {
             let (mut changes, before) = (Vec::new(), p.live_keys());
             for (wall_ms, key) in p.ended(txn, until_ms, KEYS_AT_ONCE)? {
                 let moment = Moment { wall_ms, sweep: Some(sweep), ..moment };
@@ -130,17 +133,44 @@ impl Core {
                     p.write(txn, &key, &Order { write: &Write::RemoveKey, moment, procedures: procedures.as_ref() })?.1,
                 );
             }
-            Ok::<_, Failure>((changes, before.saturating_sub(p.live_keys()), p.may_expire(now_ms)))
+            Ok((changes, before.saturating_sub(p.live_keys()), p.may_expire(now_ms)))
+        };
+        // A large key is swept by a job. An attempt in place could notify the small ones twice.
+        let is_long = self.budget(step, partition).and_then(|records| {
+            self.quietly(step, partition, |p, txn| p.has_large_due(txn, (until_ms, KEYS_AT_ONCE), records))
         });
-        match ended {
+        if is_long == Some(true) {
+            self.start_job(
+                partition,
+                (),
+                move |(), p, txn| remove(p, txn),
+                move |core, step, (), swept| {
+                    swept.into_iter().for_each(|it| core.send_sweep(step, partition, &others, it))
+                },
+            );
+        } else {
+            let swept = self.on_partition(step, partition, remove);
+            self.send_sweep(step, partition, &others, swept);
+        }
+    }
+
+    /// Sends the delta of a sweep, given with the number of keys that it removed and whether more are due.
+    fn send_sweep(
+        &mut self,
+        step: &mut Step<'_>,
+        partition: PartitionId,
+        others: &[NodeId],
+        swept: Result<(Vec<Change>, u64, bool), Failure>,
+    ) {
+        match swept {
             Ok((changes, keys, has_more)) => {
                 self.active_expiry.keys += keys;
                 if has_more {
                     self.active_expiry.add(partition);
                 }
-                for node in others.into_iter().filter(|_| !changes.is_empty()) {
+                for node in others.iter().filter(|_| !changes.is_empty()) {
                     let delta = Message::Delta(Ticket::NOBODY, partition, AckLevel::Memory, changes.clone());
-                    step.out.push(Action::Send(node, delta));
+                    step.out.push(Action::Send(*node, delta));
                 }
             }
             Err(why) => {

@@ -23,6 +23,9 @@ impl Core {
     /// One comparison of a partition with its other replicas.
     pub(super) fn compare(&mut self, step: &mut Step<'_>, number: u16) {
         let (Some(view), Some(partition)) = (self.view.clone(), PartitionId::new(number)) else { return };
+        if self.jobs.has(partition) {
+            return;
+        }
         self.ask_after_formers(step, &view, partition);
         let Some(slot) = self.partitions[usize::from(number)].as_mut() else { return };
         slot.age(step.now.mono_ms);
@@ -118,7 +121,7 @@ impl Core {
 
     /// Truncates the largest logs if their total size is over the limit. Data held as a stand-in has its own limit.
     pub(super) fn bound_logs(&mut self, step: &mut Step<'_>) {
-        let slots = self.partitions.iter().flatten().filter(|slot| slot.is_replica());
+        let slots = self.partitions.iter().flatten().filter(|slot| slot.is_replica() && !self.jobs.has(slot.id));
         let mut logs: Vec<(u64, PartitionId)> = slots.map(|slot| (slot.log_bytes(), slot.id)).collect();
         let mut all_bytes: u64 = logs.iter().map(|(bytes, _)| bytes).sum();
         self.logs_are_too_large = all_bytes > self.settings.log_bytes;

@@ -3,6 +3,7 @@
 mod explain;
 mod hedge;
 mod in_place;
+mod long;
 mod read;
 mod retry;
 mod route;
@@ -151,19 +152,9 @@ impl Core {
         }
         let (keeps_session, tells, placement) = (request.session.is_some(), request.tells, view.placement);
         let task = Task { origin, partition, need, timeout_ms, keeps_session, tells, shared, placement };
-        let candidates = self.candidates(partition);
-        let verdict = match request.operation {
-            Operation::Write(_) => {
-                let in_sight = (&view.alive, self.formers.of(partition));
-                replicas.verdict_of_write(need, &Receipt::default(), &[], &candidates, in_sight)
-            }
-            _ => replicas.verdict(need, &Receipt::default(), &candidates),
-        };
-        // This node is a candidate whether or not it has a disk.
-        let disks = candidates.len() - usize::from(self.settings.durability == Durability::Volatile);
-        if verdict == Verdict::Hopeless || disks < usize::from(need.on_disk) {
-            let answered = candidates.into_iter().filter(|node| replicas.serving.contains(node)).collect();
-            return step.out.push(origin.fail(self.no_quorum(partition, need, answered, false)));
+        let is_plain = need.on_disk == 0 && replicas.is_healthy(&view.alive);
+        if !is_plain && let Some(failure) = self.hopeless(&view, task, &request) {
+            return step.out.push(origin.fail(failure));
         }
         if tells == Exposure::Events
             && let Some(slot) = self.partitions[usize::from(partition.number())].as_ref()
@@ -172,17 +163,14 @@ impl Core {
         }
         match request.operation {
             Operation::Write(ref write) => {
-                if let Err(failure) = self.coordinate_write(step, task, &request.key, write) {
-                    self.fail_here(step, origin, request, failure);
+                step.is_exhausted = false;
+                match self.coordinate_write(step, task, &request.key, write) {
+                    Ok(()) => {}
+                    Err(_) if step.is_exhausted => self.write_as_job(step, task, request),
+                    Err(failure) => self.fail_here(step, origin, request, failure),
                 }
             }
-            Operation::Read(read) => {
-                if let Err((failure, key, read)) = self.coordinate_read(step, task, request.key, read).map_err(|it| *it)
-                {
-                    let request = Request { key, operation: Operation::Read(read), ..request };
-                    self.fail_here(step, origin, request, failure);
-                }
-            }
+            Operation::Read(_) => self.read_or_fail(step, task, request, None),
             Operation::Explain => self.coordinate_explain(step, task, request.key, AckLevel::Memory),
             Operation::ExplainStored => self.coordinate_explain(step, task, request.key, AckLevel::Disk),
             Operation::Scan { from, count_keys, conflicts_only } => {
@@ -217,6 +205,24 @@ impl Core {
                 step.out.push(origin.answer(Answer::Weighed(slot.and_then(|slot| slot.bytes()))));
             }
         }
+    }
+
+    /// Returns the failure of a request whose quorum the reachable nodes cannot form.
+    fn hopeless(&self, view: &View, Task { partition, need, .. }: Task, request: &Request) -> Option<Failure> {
+        let (replicas, candidates) = (view.replicas(partition), self.candidates(partition));
+        let verdict = match request.operation {
+            Operation::Write(_) => {
+                let in_sight = (&view.alive, self.formers.of(partition));
+                replicas.verdict_of_write(need, &Receipt::default(), &[], &candidates, in_sight)
+            }
+            _ => replicas.verdict(need, &Receipt::default(), &candidates),
+        };
+        // This node is a candidate whether or not it has a disk.
+        let disks = candidates.len() - usize::from(self.settings.durability == Durability::Volatile);
+        (verdict == Verdict::Hopeless || disks < usize::from(need.on_disk)).then(|| {
+            let answered = candidates.into_iter().filter(|node| replicas.serving.contains(node)).collect();
+            self.no_quorum(partition, need, answered, false)
+        })
     }
 
     /// Answers with the local result, or forwards to the next owner if a record is unreadable.
@@ -273,6 +279,9 @@ impl Core {
             Awaited::Forwarded { to, last_words_ms: None, .. } if !view.alive.contains(to) => Verdict::Hopeless,
             Awaited::Forwarded { .. } | Awaited::Explain { .. } => Verdict::Open,
             Awaited::Write(_) | Awaited::Read(_) => {
+                if let Some(verdict) = Self::healthy_verdict(view, pending) {
+                    return verdict;
+                }
                 let mut possible = self.candidates(pending.partition);
                 possible.retain(|node| !pending.declined.contains(node));
                 possible.extend(
@@ -289,6 +298,16 @@ impl Core {
                 }
             }
         }
+    }
+
+    /// Returns the verdict of a plain quorum among healthy owners, which only needs them counted.
+    fn healthy_verdict(view: &View, pending: &Pending) -> Option<Verdict> {
+        let (Pending { need, receipt, declined, .. }, replicas) = (pending, view.replicas(pending.partition));
+        let is_plain = need.on_disk == 0 && !need.strict && declined.is_empty() && replicas.is_healthy(&view.alive);
+        let is_of_owners = receipt.holders.iter().all(|holder| replicas.serving.contains(&holder.node));
+        (is_plain && is_of_owners && usize::from(need.greatest()) <= replicas.serving.len()).then(|| {
+            if receipt.holders.len() >= usize::from(need.greatest()) { Verdict::Reached } else { Verdict::Open }
+        })
     }
 
     /// Counts a node's acknowledgement or answer.

@@ -98,6 +98,9 @@ pub struct Settings {
     /// Whether every node has [`Capabilities::LABELS`](crate::Capabilities::LABELS). If not, TTLs are written for the
     /// whole key, because an older node would not carry a value's own TTL over to the value that replaces it.
     pub labels_ttls: bool,
+    /// If set, work that reads or edits more records than this becomes a [`Job`](crate::Job). The shell must then call
+    /// [`Core::take_job`](crate::Core::take_job) after each event.
+    pub job_records: Option<u64>,
 }
 
 impl Default for Settings {
@@ -119,6 +122,7 @@ impl Default for Settings {
             over_after_ms: 24 * 60 * 60 * 1_000,
             expiry_grace_ms: 60 * 60 * 1_000,
             labels_ttls: true,
+            job_records: None,
         }
     }
 }

@@ -15,7 +15,9 @@ impl Core {
             let what = format!("partition {partition}: ignored invalid events from node {from}");
             return step.out.push(Action::Alarm(what));
         }
-        if let Some(slot) = self.partitions[usize::from(partition.number())].as_ref() {
+        // An acknowledgement names no events.
+        let is_bare = matches!(message, Message::DeltaHeld(..) | Message::HeldUnder(..) | Message::FetchedSame(..));
+        if let Some(slot) = self.partitions[usize::from(partition.number())].as_ref().filter(|_| !is_bare) {
             // The peer may now learn of any event here.
             slot.show();
             if message.goes_beyond(&slot.last_event()) {
@@ -44,13 +46,13 @@ impl Core {
             Message::Forwarded(ticket, _, answer) => self.on_forwarded(step, from, ticket, answer),
             Message::ForwardedBy(by, ticket, _, answer) => self.on_forwarded(step, by, ticket, answer),
             Message::Delta(ticket, partition, medium, changes) => {
-                self.on_delta(step, (from, from), ticket, partition, medium, &changes);
+                self.on_delta(step, (from, from), ticket, partition, medium, changes);
             }
             Message::DeltaFor(counting, ticket, partition, medium, changes) => {
-                self.on_delta(step, (from, counting), ticket, partition, medium, &changes);
+                self.on_delta(step, (from, counting), ticket, partition, medium, changes);
             }
             Message::DeltaWritten(ticket, partition, medium, written, changes) => {
-                self.on_written(step, from, ticket, (partition, medium), written, &changes);
+                self.on_written(step, from, ticket, (partition, medium), written, changes);
             }
             Message::DeltaHeld(ticket, _, medium) => self.on_held(step, from, ticket, medium, None),
             Message::HeldUnder(ticket, _, medium, placement) => {

@@ -4,7 +4,8 @@ use crate::core::durability::{Held, Until};
 use crate::core::{Action, Core, Step};
 use crate::id::{NodeId, PartitionId};
 use crate::message::{Change, Message, Ticket};
-use crate::operation::Read;
+use crate::operation::{Failure, Read};
+use crate::partition::Joined;
 use crate::quorum::AckLevel;
 
 impl Core {
@@ -16,14 +17,14 @@ impl Core {
         ticket: Ticket,
         partition: PartitionId,
         medium: AckLevel,
-        changes: &[Change],
+        changes: Vec<Change>,
     ) {
         // Reject deltas of a fenced incarnation, so that it can be closed. Anti-entropy brings its last writes.
         let slot = self.partitions[usize::from(partition.number())].as_ref();
         if slot.is_some_and(|slot| changes.iter().any(|change| slot.roster.has_fenced(&change.dot.actor))) {
             return;
         }
-        let standing_bytes = if self.is_replica(partition) { 0 } else { bytes_of(changes) };
+        let standing_bytes = if self.is_replica(partition) { 0 } else { bytes_of(&changes) };
         if standing_bytes > 0 && standing_bytes > self.room_to_stand_in() {
             self.refused_to_stand_in += 1;
             return match counting {
@@ -35,15 +36,32 @@ impl Core {
         for entry in changes.iter().filter_map(|change| change.entry.as_ref()) {
             self.follow_writer(step, from, entry.at);
         }
-        let taken = self.quietly(step, partition, |p, txn| {
+        let budget = self.budget(step, partition).filter(|_| standing_bytes == 0);
+        let taken = self.attempt(step, partition, budget, |p, txn| {
             if standing_bytes > 0 && changes.iter().any(|change| !p.clock().contains(&change.dot)) {
                 p.count_standing(standing_bytes);
             }
-            p.incorporate(txn, changes)
+            txn.expect(changes.len() as u64)?;
+            Ok(p.incorporate(txn, &changes)?)
         });
-        let Some(joined) = taken else { return };
-        self.report(step, from, joined);
-        self.say_held(step, counting, ticket, partition, medium);
+        let acknowledge = move |core: &mut Core, step: &mut Step<'_>, taken: Result<Joined, Failure>| match taken {
+            Ok(joined) => {
+                core.report(step, from, joined);
+                core.say_held(step, counting, ticket, partition, medium);
+            }
+            Err(Failure::Store(error)) => step.out.push(Action::Alarm(format!("partition {partition}: {error}"))),
+            Err(_) => {}
+        };
+        if taken.is_ok() || !step.is_exhausted {
+            return acknowledge(self, step, taken);
+        }
+        // A discarded delta is lost like any message: anti-entropy brings its events.
+        self.start_job(
+            partition,
+            (),
+            move |(), p, txn| Ok(p.incorporate(txn, &changes)?),
+            move |core, step, (), taken| taken.into_iter().for_each(|taken| acknowledge(core, step, taken)),
+        );
     }
 
     /// Acknowledges a write to the counting node, possibly this one, once the partition's last batch is durable enough.

@@ -14,6 +14,18 @@ impl Core {
         partition: PartitionId,
         work: impl FnOnce(&mut Partition, &mut Txn<'_>) -> Result<R, E>,
     ) -> Result<R, E> {
+        self.attempt(step, partition, None, work)
+    }
+
+    /// As [`Self::on_partition`], but fails and sets `step.is_exhausted` if `work` needs more records than `budget`.
+    pub(super) fn attempt<R, E: From<StoreError>>(
+        &mut self,
+        step: &mut Step<'_>,
+        partition: PartitionId,
+        budget: Option<u64>,
+        work: impl FnOnce(&mut Partition, &mut Txn<'_>) -> Result<R, E>,
+    ) -> Result<R, E> {
+        step.is_exhausted = false;
         let slot = self.partitions.get_mut(usize::from(partition.number())).and_then(Option::as_mut);
         let Some(slot) = slot else {
             return Err(StoreError(format!("partition {partition} is not kept by this core")).into());
@@ -22,7 +34,12 @@ impl Core {
         let is_first = step.edits.is_empty();
         let mut txn = Txn::new(step.store, std::mem::take(&mut step.edits));
         let start = txn.mark();
-        let outcome = match work(slot, &mut txn) {
+        txn.limit(budget);
+        // The work may have ignored a failed read.
+        let outcome = work(slot, &mut txn).and_then(|result| Ok(txn.expect(0).map(|()| result)?));
+        step.is_exhausted = txn.is_exhausted();
+        txn.limit(None);
+        let outcome = match outcome {
             Ok(result) => {
                 slot.save_meta(&mut txn);
                 let has_changed = txn.has_changed_since(&start);

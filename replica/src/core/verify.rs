@@ -13,7 +13,7 @@ use crate::hash_tree::{FANOUT, HashTree};
 use crate::id::{NodeId, PARTITIONS, PartitionId};
 use crate::message::{Compared, Comparison, KeyState, Message, Ticket};
 use crate::operation::ByteString;
-use crate::partition::{NO_QUESTION, Partition};
+use crate::partition::{NO_QUESTION, Partition, Scrubbed};
 use crate::quorum::AckLevel;
 
 /// The number of times that a difference must be seen before it is repaired.
@@ -83,17 +83,41 @@ impl Core {
 
     /// Continues the scrub of one partition, and returns whether it is done.
     fn scrub_one(&mut self, step: &mut Step<'_>, partition: PartitionId, left: &mut usize) -> bool {
-        let Some(found) = self.quietly(step, partition, |p, txn| p.scrub(txn, *left)) else {
+        if self.jobs.has(partition) {
+            *left = 0;
+            return false;
+        }
+        let most_cells = self.budget(step, partition).unwrap_or(u64::MAX);
+        let Some(found) = self.quietly(step, partition, |p, txn| p.scrub(txn, *left, most_cells)) else {
             return true; // unreadable, and already reported
         };
+        *left = if found.is_at_large_key { 0 } else { left.saturating_sub(found.bytes) };
+        if found.is_at_large_key {
+            self.start_job(
+                partition,
+                (),
+                |(), p, txn| Ok(p.scrub_next_key(txn)?),
+                move |core, step, (), found| match found {
+                    Some(Ok(found)) => core.report_scrub(step, partition, &found),
+                    // The job would fail again, so go on as after any unreadable partition.
+                    Some(Err(why)) => {
+                        step.out.push(Action::Alarm(format!("partition {partition}: {why:?}")));
+                        core.scrubbing.given_up.insert(partition);
+                        core.scrubbing.at += u16::from(core.scrubbing.at == partition.number());
+                    }
+                    None => {}
+                },
+            );
+        }
+        self.report_scrub(step, partition, &found);
+        found.is_done
+    }
+
+    fn report_scrub(&mut self, step: &mut Step<'_>, partition: PartitionId, found: &Scrubbed) {
         if found.is_first || !found.damage.is_empty() {
             self.doubt(step, partition);
         }
-        for damage in found.damage {
-            step.out.push(Action::Alarm(format!("partition {partition}: {damage}")));
-        }
-        *left = left.saturating_sub(found.bytes);
-        found.is_done
+        step.out.extend(found.damage.iter().map(|damage| Action::Alarm(format!("partition {partition}: {damage}"))));
     }
 
     /// Begins a scrub now, if none is under way.

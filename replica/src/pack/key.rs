@@ -12,10 +12,9 @@ use crate::error::StoreError;
 use crate::model::place::{self, CellId};
 use crate::pack::{Names, Packer, Unpacker, damaged};
 use crate::record::{CellState, KeyRecord, Meta, VERSION};
-use crate::residual::Residual;
 
-fn begin(names: &mut Names) -> Packer<'_> {
-    let mut bytes = Vec::with_capacity(64);
+fn begin(names: &mut Names, value_bytes: usize) -> Packer<'_> {
+    let mut bytes = Vec::with_capacity(48 + value_bytes);
     bytes.push(VERSION);
     Packer::new(names, bytes)
 }
@@ -25,9 +24,9 @@ fn open<'b>(bytes: &'b [u8], names: &'b Names) -> Result<Unpacker<'b>, StoreErro
 }
 
 pub(crate) fn pack(key: &KeyRecord, names: &mut Names) -> Vec<u8> {
-    let mut packer = begin(names);
+    let mut packer = begin(names, key.value.value_bytes());
     // A string's digest follows from its one cell.
-    let digest = key.digest ^ place::of_cell(&CellId::value(), &key.value.live);
+    let digest = key.digest ^ key.value_digest;
     let kinds = key.counts.iter().enumerate().fold(0, |kinds, (bit, (_, count))| kinds | u8::from(count > 0) << bit);
     let is_collection = kinds > 0 || (key.cells | digest) != 0;
     packer.byte(u8::from(!key.residual.is_empty()) | u8::from(is_collection) << 1 | u8::from(key.has_deadline) << 2);
@@ -38,20 +37,38 @@ pub(crate) fn pack(key: &KeyRecord, names: &mut Names) -> Vec<u8> {
         packer.byte(kinds);
         key.counts.iter().filter(|(_, count)| *count > 0).for_each(|(_, count)| packer.number(count));
         packer.number(key.cells);
-        digest.to_le_bytes().into_iter().for_each(|byte| packer.byte(byte));
+        packer.array(digest.to_le_bytes());
     }
     packer.cell(&key.value);
     packer.into_bytes()
 }
 
 pub(crate) fn unpack(bytes: &[u8], names: &Names) -> Result<KeyRecord, StoreError> {
+    let mut key = KeyRecord::default();
+    unpack_into(&mut key, bytes, names)?;
+    key.add_value_digest();
+    Ok(key)
+}
+
+impl KeyRecord {
+    /// Completes the digest after [`unpack_into`].
+    pub(crate) fn add_value_digest(&mut self) {
+        self.value_digest = place::of_cell(&CellId::value(), &self.value.live);
+        self.digest ^= self.value_digest;
+    }
+}
+
+/// Fills an empty record, except for the digest of its value.
+pub(crate) fn unpack_into(key: &mut KeyRecord, bytes: &[u8], names: &Names) -> Result<(), StoreError> {
     let mut unpacker = open(bytes, names)?;
     let head = unpacker.byte()?;
     if head > 7 {
         return Err(damaged("invalid key header"));
     }
-    let residual = if head & 1 == 1 { unpacker.context()?.into() } else { Residual::default() };
-    let mut key = KeyRecord { residual, has_deadline: head & 4 == 4, ..KeyRecord::default() };
+    if head & 1 == 1 {
+        key.residual = unpacker.context()?.into();
+    }
+    key.has_deadline = head & 4 == 4;
     if head & 2 == 2 {
         let kinds = unpacker.byte()?;
         if kinds > 0x1f {
@@ -61,17 +78,14 @@ pub(crate) fn unpack(bytes: &[u8], names: &Names) -> Result<KeyRecord, StoreErro
             *count = unpacker.number()?;
         }
         key.cells = unpacker.number()?;
-        for shift in (0..64).step_by(8) {
-            key.digest |= u64::from(unpacker.byte()?) << shift;
-        }
+        key.digest = u64::from_le_bytes(unpacker.array()?);
     }
-    key.value = unpacker.cell()?;
-    key.digest ^= place::of_cell(&CellId::value(), &key.value.live);
-    unpacker.end().map(|()| key)
+    unpacker.cell_into(&mut key.value)?;
+    unpacker.end()
 }
 
 pub(crate) fn pack_cell(cell: &CellState, names: &mut Names) -> Vec<u8> {
-    let mut packer = begin(names);
+    let mut packer = begin(names, cell.value_bytes());
     packer.cell(cell);
     packer.into_bytes()
 }
@@ -83,7 +97,7 @@ pub(crate) fn unpack_cell(bytes: &[u8], names: &Names) -> Result<CellState, Stor
 }
 
 pub(crate) fn pack_meta(meta: &Meta, names: &mut Names) -> Vec<u8> {
-    let mut packer = begin(names);
+    let mut packer = begin(names, 16);
     packer.context(&meta.clock);
     packer.context(&meta.residual);
     packer.number(meta.minted);

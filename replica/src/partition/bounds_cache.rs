@@ -9,12 +9,12 @@ use crate::model::place::CellKind;
 const KEYS: usize = 256;
 
 /// Bounds on the names of the present cells of each key and kind. Unknown bounds are found by a scan.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct Ends {
     keys: BTreeMap<Vec<u8>, BTreeMap<CellKind, Known>>,
 }
 
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 struct Known {
     first: Option<Vec<u8>>,
     last: Option<Vec<u8>>,

@@ -1,6 +1,7 @@
 //! Loads keys and cells for modification and stores them again, keeping counts, digests and rank indexes up to date.
 
 use crate::context::Context;
+use crate::digest::hash_of;
 use crate::error::StoreError;
 use crate::id::Dot;
 use crate::model::place::{self, CellId, CellKind};
@@ -15,6 +16,9 @@ use crate::store::Txn;
 /// A key being changed: its record, and what it was like before.
 pub(crate) struct OpenKey {
     pub(super) key: Vec<u8>,
+    hash: u64,
+    /// The path of its record; empty until that is read.
+    path: Vec<u8>,
     pub(super) record: KeyRecord,
     pub(super) stored: bool,
     pub(super) was_present: bool,
@@ -24,6 +28,31 @@ pub(crate) struct OpenKey {
     pub(super) grown: i64,
     /// Whether its record was unreadable, so that its value is unknown.
     pub(super) is_lost: bool,
+}
+
+impl OpenKey {
+    /// Creates a key that is not stored.
+    pub(super) fn absent(key: &[u8]) -> Self {
+        let (hash, key, path, record) = (hash_of(key), key.to_vec(), Vec::new(), KeyRecord::default());
+        Self { key, hash, path, record, stored: false, was_present: false, digest: 0, grown: 0, is_lost: false }
+    }
+
+    /// Creates a key whose record is unreadable, from what its cells say.
+    pub(super) fn lost(key: &[u8], record: KeyRecord) -> Self {
+        // The key count may end up one too high, but never too low: at 0, scans are skipped.
+        Self { record, stored: true, is_lost: true, ..Self::absent(key) }
+    }
+
+    fn hashed(&self) -> (&[u8], u64) {
+        (&self.key, self.hash)
+    }
+}
+
+/// Whether the digest of a key is needed. A read that goes to no other node saves it.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Digest {
+    Wanted,
+    Unused,
 }
 
 /// A cell being changed.
@@ -62,37 +91,69 @@ impl Partition {
         self.opened(txn, key)?
     }
 
+    /// Returns whether a key is readable and has more than this many cells.
+    pub(super) fn is_larger(&self, txn: &Txn<'_>, key: &[u8], cells: u64) -> bool {
+        self.open(txn, key).is_ok_and(|open| open.record.cells > cells)
+    }
+
     /// Opens a key. The inner error means that its record does not decode.
     pub(super) fn opened(&self, txn: &Txn<'_>, key: &[u8]) -> Result<Result<OpenKey, StoreError>, StoreError> {
-        let path = record::key_record(self.id, key);
-        Ok(self.open_record(key, &path, txn.get(&path)?.as_deref()))
+        let mut open = OpenKey::absent(key);
+        Ok(self.fill(txn, &mut open, Digest::Wanted)?.map(|()| open))
+    }
+
+    /// Reads the record of an absent key into it. The inner error means that the record does not decode.
+    pub(super) fn fill(
+        &self,
+        txn: &Txn<'_>,
+        open: &mut OpenKey,
+        digest: Digest,
+    ) -> Result<Result<(), StoreError>, StoreError> {
+        let (path, mut filled) = (record::hashed_key_record(self.id, open.hashed()), Ok(()));
+        txn.read(&path, &mut |stored| filled = stored.map_or(Ok(()), |it| self.fill_from(open, &path, it, digest)))?;
+        open.path = path;
+        Ok(filled)
+    }
+
+    fn fill_from(&self, open: &mut OpenKey, path: &[u8], stored: &[u8], digest: Digest) -> Result<(), StoreError> {
+        key::unpack_into(&mut open.record, stored, &self.names)?;
+        // The expiry of a key is cached by its digest.
+        if digest == Digest::Wanted || open.record.has_deadline {
+            open.record.add_value_digest();
+        }
+        (open.stored, open.grown) = (true, -size_of(path, stored));
+        (open.was_present, open.digest) = (open.record.is_present(), open.record.digest);
+        Ok(())
     }
 
     /// Opens a key whose record has been read.
-    pub(super) fn open_record(&self, key: &[u8], path: &[u8], stored: Option<&[u8]>) -> Result<OpenKey, StoreError> {
-        let bytes = stored.map_or(0, |record| size_of(path, record));
-        let record = stored.map(|bytes| key::unpack(bytes, &self.names)).transpose()?;
-        let (stored, record) = (record.is_some(), record.unwrap_or_default());
-        let (was_present, digest) = (record.is_present(), record.digest);
-        Ok(OpenKey { key: key.to_vec(), was_present, digest, record, stored, grown: -bytes, is_lost: false })
+    pub(super) fn open_record(&self, path: Vec<u8>, stored: &[u8]) -> Result<OpenKey, StoreError> {
+        let mut open = OpenKey::absent(record::key_in(&path)?);
+        self.fill_from(&mut open, &path, stored, Digest::Wanted).map(|()| OpenKey { path, ..open })
     }
 
     pub(crate) fn close(&mut self, txn: &mut Txn<'_>, mut open: OpenKey) {
+        self.save(txn, &mut open);
+    }
+
+    /// As [`Partition::close`], without moving the key. It must not be used afterwards.
+    pub(super) fn save(&mut self, txn: &mut Txn<'_>, open: &mut OpenKey) {
         open.record.residual = self.to_remember(&open.record.residual);
+        let present = (open.was_present, open.record.is_present());
         if !open.record.residual.is_empty() {
             self.note_residual(txn, &open.key, None, &open.record.residual);
         }
-        match (open.was_present, open.record.is_present()) {
+        match present {
             (false, true) => self.meta.live_keys += 1,
             (true, false) => self.meta.live_keys = self.meta.live_keys.saturating_sub(1),
             _ => {}
         }
-        self.census.get_mut().note_change(&open);
-        let path = record::key_record(self.id, &open.key);
-        let present = (open.was_present, open.record.is_present());
+        self.census.get_mut().note_change(open);
+        let path = std::mem::take(&mut open.path);
+        let path = if path.is_empty() { record::hashed_key_record(self.id, open.hashed()) } else { path };
         let record = (!open.record.is_nothing()).then(|| key::pack(&open.record, &mut self.names));
         let grown = open.grown + record.as_ref().map_or(0, |record| size_of(&path, record));
-        self.sums.replace(&path, &open.key, (open.digest, open.record.digest), present, grown);
+        self.sums.replace(&path, open.hash, (open.digest, open.record.digest), present, grown);
         match record {
             Some(record) => txn.put(path, record),
             None if open.stored => txn.remove(path),
@@ -122,13 +183,33 @@ impl Partition {
         if id.kind == CellKind::Deadline && !open.record.has_deadline {
             return Ok(None);
         }
-        let path = record::cell(self.id, &open.key, id);
-        let Some(record) = record.map_or_else(|| txn.get(&path), |record| Ok(Some(record)))? else { return Ok(None) };
-        Ok(Some((key::unpack_cell(&record, &self.names)?, size_of(&path, &record))))
+        let (path, mut decoded) = (record::hashed_cell(self.id, open.hashed(), id), Ok(None));
+        let mut decode = |record: Option<&[u8]>| {
+            decoded = record.map(|it| Ok((key::unpack_cell(it, &self.names)?, size_of(&path, it)))).transpose();
+        };
+        match record {
+            Some(record) => decode(Some(&record)),
+            None => txn.read(&path, &mut decode)?,
+        }
+        decoded
     }
 
     pub(crate) fn load_cell(&self, txn: &Txn<'_>, open: &OpenKey, id: CellId) -> Result<OpenCell, StoreError> {
         self.load_listed(txn, open, (id, None))
+    }
+
+    /// Moves the cell of a string out of its key, which saves a copy of the value. The caller must store it again.
+    pub(super) fn take_value(open: &mut OpenKey) -> OpenCell {
+        let (state, digest) = (std::mem::take(&mut open.record.value), open.record.value_digest);
+        let was_present = crdt::reading::is_present(&state.live);
+        OpenCell {
+            state,
+            stored: true,
+            was_present,
+            digest,
+            is_lost: open.is_lost,
+            ..OpenCell::absent(CellId::value())
+        }
     }
 
     /// Loads a cell that a [`Cells`] cursor has listed.
@@ -143,7 +224,9 @@ impl Partition {
             _ => self.decode_cell(txn, open, &id, record)?,
         };
         let (stored, (state, bytes)) = (stored.is_some(), stored.unwrap_or_default());
-        let (was_present, digest) = (crdt::reading::is_present(&state.live), place::of_cell(&id, &state.live));
+        let was_present = crdt::reading::is_present(&state.live);
+        let digest =
+            if id.kind == CellKind::Value { open.record.value_digest } else { place::of_cell(&id, &state.live) };
         let deadline_ms = if id.kind == CellKind::Deadline { Ttls::of(&state.live).due_ms() } else { None };
         let is_ordered = self.orders.borrow().has(&open.key, id.kind);
         let stood = if is_ordered { Stand::of(id.kind, &state.live) } else { Stand::Unknown };
@@ -156,12 +239,14 @@ impl Partition {
         if !cell.state.residual.is_empty() {
             self.note_residual(txn, &open.key, Some(&cell.id), &cell.state.residual);
         }
-        let present = crdt::reading::is_present(&cell.state.live);
-        open.record.digest ^= cell.digest ^ place::of_cell(&cell.id, &cell.state.live);
+        self.sums.summary.note(&open.key, &cell.state.live, &self.meta.clock);
+        let digest = place::of_cell(&cell.id, &cell.state.live);
+        open.record.digest ^= cell.digest ^ digest;
         if cell.id.kind == CellKind::Value {
-            open.record.value = cell.state;
+            (open.record.value, open.record.value_digest) = (cell.state, digest);
             return;
         }
+        let present = crdt::reading::is_present(&cell.state.live);
         if let Some(count) = open.record.counts.of_mut(cell.id.kind) {
             *count = (*count + u64::from(present)).saturating_sub(u64::from(cell.was_present));
         }
@@ -178,7 +263,7 @@ impl Partition {
             self.note_expiry(txn, &open.key, cell.deadline_ms, Ttls::of(&cell.state.live).due_ms());
         }
         open.record.cells = (open.record.cells + u64::from(keep)).saturating_sub(u64::from(cell.stored));
-        let path = record::cell(self.id, &open.key, &cell.id);
+        let path = record::hashed_cell(self.id, open.hashed(), &cell.id);
         open.grown -= cell.bytes;
         match (keep, cell.stored) {
             (true, _) => {

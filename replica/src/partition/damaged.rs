@@ -9,6 +9,7 @@ use crdt::reading;
 
 use crate::context::Context;
 use crate::error::StoreError;
+use crate::id::Cell;
 use crate::model::place::{self, CellId, CellKind};
 use crate::pack::key;
 use crate::partition::cells::size_of;
@@ -30,11 +31,7 @@ impl Partition {
     /// As [`open`](Self::open); a record that does not decode counts as lost, where others may have what it held.
     pub(crate) fn open_lossy(&self, txn: &Txn<'_>, key: &[u8]) -> Result<OpenKey, StoreError> {
         match self.opened(txn, key)? {
-            Err(_) if !self.is_alone() => {
-                let (key, record) = (key.to_vec(), self.recount(txn, key)?.record);
-                // The key count may end up one too high, but never too low: at 0, scans are skipped.
-                Ok(OpenKey { key, record, stored: true, was_present: false, digest: 0, grown: 0, is_lost: true })
-            }
+            Err(_) if !self.is_alone() => Ok(OpenKey::lost(key, self.recount(txn, key)?.record)),
             opened => opened,
         }
     }
@@ -86,6 +83,16 @@ impl Partition {
 
     /// Reads all cells of a key that have records of their own. O(cells).
     pub(super) fn recount(&self, txn: &Txn<'_>, key: &[u8]) -> Result<Recount, StoreError> {
+        self.recount_with(txn, key, |_| ())
+    }
+
+    /// As [`recount`](Self::recount), showing each cell to `visit`.
+    pub(super) fn recount_with(
+        &self,
+        txn: &Txn<'_>,
+        key: &[u8],
+        mut visit: impl FnMut(&Cell),
+    ) -> Result<Recount, StoreError> {
         let (mut actual, mut bytes, mut broken) = (KeyRecord::default(), 0, Vec::new());
         txn.scan_uncached(&record::cells(self.id, key), &mut |path, record| {
             bytes += (path.len() + record.len()) as u64;
@@ -95,6 +102,7 @@ impl Partition {
                     if let Some(count) = actual.counts.of_mut(id.kind) {
                         *count += u64::from(reading::is_present(&cell.live));
                     }
+                    visit(&cell.live);
                     actual.has_deadline |= id.kind == CellKind::Deadline;
                     actual.digest ^= place::of_cell(&id, &cell.live);
                 }

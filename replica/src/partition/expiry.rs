@@ -27,7 +27,7 @@ pub(super) enum Expired {
 }
 
 /// A cache of [`Expired`] for large keys, valid for one digest and one number of passed expiry times.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct Verdicts(HashMap<Vec<u8>, ((u64, usize), Expired)>);
 
 /// Takes what has expired out of a cell.
@@ -40,6 +40,9 @@ pub(super) fn hide(ttls: &Ttls, kind: CellKind, cell: &mut CellState, now_ms: u6
 impl Partition {
     /// The TTLs of a key, if it has a TTL cell.
     pub(super) fn ttls(&self, txn: &Txn<'_>, open: &OpenKey) -> Result<Option<Ttls>, StoreError> {
+        if !open.record.has_deadline {
+            return Ok(None);
+        }
         Ok(self.stored_cell(txn, open, &CellId::deadline())?.map(|(cell, _)| Ttls::of(&cell.live)))
     }
 

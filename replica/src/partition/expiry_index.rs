@@ -19,7 +19,7 @@ const RECHECKS: usize = 4_096;
 type Due = Vec<(u64, Vec<u8>)>;
 
 /// Which keys have expired and are still stored. While an owner is away they pile up, so each is looked at once.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct Census {
     /// The index has been read below this time.
     until_ms: u64,
@@ -98,6 +98,17 @@ impl Partition {
             }
         }
         Ok(keys)
+    }
+
+    /// Returns whether one of the first `count` keys that are due by then has more than `cells`.
+    pub(crate) fn has_large_due(
+        &self,
+        txn: &Txn<'_>,
+        (until_ms, count): (u64, usize),
+        cells: u64,
+    ) -> Result<bool, StoreError> {
+        let (listed, _) = self.due_between(txn, (0, until_ms), count)?;
+        Ok(listed.iter().any(|(_, key)| self.is_larger(txn, key, cells)))
     }
 
     /// Returns the number of unexpired keys.

@@ -12,6 +12,7 @@ use crate::message::KeyState;
 use crate::model::place::{self, CellId, CellKind, Counts};
 use crate::operation::{ByteString, CELL_BYTES, Failure, Found, OwnerReport, Read, places};
 use crate::pack::key;
+use crate::partition::cells::Digest;
 use crate::partition::cursor::Cells;
 use crate::partition::expiry::{Expired, Ttls, hide};
 use crate::partition::meter::Meter;
@@ -141,6 +142,9 @@ impl Partition {
     pub(crate) fn weigh(&self, txn: &Txn<'_>, key: &[u8], read: &Read) -> Result<(u64, usize), StoreError> {
         let open = self.open(txn, key)?;
         match read {
+            _ if read.is_of_value() && !open.record.has_deadline => {
+                Ok((open.record.value_digest, open.record.value.payload_bytes()))
+            }
             Read::All
             | Read::Summary
             | Read::Slice { .. }
@@ -197,7 +201,20 @@ impl Partition {
         meter: &Meter,
         now_ms: u64,
     ) -> Result<Found, StoreError> {
-        let mut open = self.open(txn, key)?;
+        let mut open = OpenKey::absent(key);
+        self.fill(txn, &mut open, Digest::Unused)??;
+        if !open.record.has_deadline && (read.is_of_value() || *read == Read::Summary) {
+            let KeyRecord { counts, value, .. } = open.record;
+            let is_present = reading::is_present(&value.live);
+            let is_wanted = read.is_of_value() && !value.is_nothing();
+            meter.charge(if is_wanted { CELL_BYTES + value.value_bytes() } else { 0 })?;
+            return Ok(found(
+                counts,
+                is_present,
+                None,
+                if is_wanted { vec![(CellId::value(), value)] } else { Vec::new() },
+            ));
+        }
         let mut ttl_cell = self.stored_cell(txn, &open, &CellId::deadline())?.map(|(cell, _)| cell);
         let ttls = ttl_cell.as_ref().map(|cell| Ttls::of(&cell.live));
         let expired = ttls.as_ref().map_or(Ok(Expired::Nothing), |ttls| self.expired(txn, &open, ttls, now_ms))?;
@@ -248,6 +265,7 @@ impl Partition {
                 Ok(())
             }
             Read::All => {
+                txn.expect(open.record.cells)?;
                 let mut cells = Cells::new(self.id, open);
                 while let Some((id, record)) = cells.next(txn)? {
                     let record = record.filter(|_| id.kind != CellKind::Deadline);
@@ -300,6 +318,7 @@ impl Partition {
         ids: &mut Selection<'_>,
     ) -> Result<(), StoreError> {
         let wanted = places.end - places.start;
+        txn.expect(wanted)?;
         let to_end = count.saturating_sub(places.end);
         let distance = places.start.min(to_end);
         let is_far = distance > FAR_CELLS && (distance > count / FAR_PART || self.orders.borrow().has(key, kind));

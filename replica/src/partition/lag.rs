@@ -9,7 +9,7 @@ use crate::context::Context;
 const DUE_MS: u64 = 3_000;
 
 /// Two earlier clocks, of which the older is due.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct LagSamples {
     due: Context,
     next: Context,

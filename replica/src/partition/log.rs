@@ -24,7 +24,7 @@ const COUNTED_AT_ONCE: usize = 4_096;
 /// The number of recent entries tracked in memory, so that they can be deleted without a scan.
 const LATEST_EVENTS: usize = 256;
 
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct Log {
     /// The size of the records measured so far.
     bytes: u64,
@@ -39,7 +39,7 @@ pub(super) struct Log {
 }
 
 /// Progress in measuring the log that existed at the start.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 enum Counted {
     /// Nothing.
     #[default]
@@ -161,6 +161,9 @@ impl Partition {
 
     /// Deletes the entries of these events, up to a limit, and returns the events deleted.
     fn prune_log(&mut self, txn: &mut Txn<'_>, events: &Context) -> Result<Context, StoreError> {
+        if self.log.bytes == 0 && !self.is_log_counted_in_part() && self.is_alone() {
+            return Ok(events.clone());
+        }
         let latest: Context = self.log.latest.iter().map(|(dot, _)| *dot).filter(|dot| events.contains(dot)).collect();
         // The fallible part goes first.
         let mut pruned = self.prune_earlier(txn, &events.minus(&latest))?;

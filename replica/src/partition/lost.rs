@@ -28,7 +28,7 @@ use crate::store::Txn;
 /// The most places that one step examines.
 const STRIPPED_AT_ONCE: usize = 4_096;
 
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct Lost {
     /// Earlier incarnations that have dots in residuals.
     authors: BTreeSet<Actor>,

@@ -6,7 +6,7 @@ use crate::context::Context;
 use crate::error::StoreError;
 use crate::id::{Cell, Dot, Entry};
 use crate::message::{Change, KeyState};
-use crate::model::place::{CellId, Place};
+use crate::model::place::{CellId, CellKind, Place};
 use crate::partition::cursor::{Cells, Records};
 use crate::partition::ttl::remembers_expiry;
 use crate::partition::{OpenCell, OpenKey, Partition};
@@ -42,6 +42,17 @@ pub(crate) struct Joined {
 impl Partition {
     /// Applies the events of one command, received from its coordinator.
     pub(crate) fn incorporate(&mut self, txn: &mut Txn<'_>, changes: &[Change]) -> Result<Joined, StoreError> {
+        self.sums.note();
+        let joined = self.incorporate_each(txn, changes);
+        if txn.is_exhausted() {
+            self.sums.undo()
+        } else {
+            self.sums.settle()
+        }
+        joined
+    }
+
+    fn incorporate_each(&mut self, txn: &mut Txn<'_>, changes: &[Change]) -> Result<Joined, StoreError> {
         let mut joined = Joined::default();
         // Several siblings that are written at once are one change of their cell.
         let is_of_one_cell =
@@ -75,7 +86,10 @@ impl Partition {
     ) -> Result<Joined, StoreError> {
         let mut joined = Joined::default();
         let mut open = self.open_lossy(txn, key)?;
-        let mut cell = self.load_lossy(txn, &open, id.clone())?;
+        let mut cell = match id.kind {
+            CellKind::Value => Self::take_value(&mut open),
+            _ => self.load_lossy(txn, &open, id.clone())?,
+        };
         // Plain replication (everything here was seen by the author) is no merge.
         // Of several events of one command the first has seen what there was, and the next only that one.
         let news = changes.iter().filter(|change| !self.meta.clock.contains(&change.dot));
@@ -90,7 +104,7 @@ impl Partition {
             joined.note(key, id, &before, &cell.state.live);
         }
         self.store_cell(txn, &mut open, cell);
-        self.close(txn, open);
+        self.save(txn, &mut open);
         Ok(joined)
     }
 
@@ -130,10 +144,10 @@ impl Partition {
     }
 
     pub(crate) fn remove_everything(&mut self, txn: &mut Txn<'_>, seen: &Context) -> Result<(), StoreError> {
-        let mut keys = Records::new(record::keys(self.id));
-        while let Some((path, stored)) = keys.next(txn)? {
-            let key = record::key_in(&path)?;
-            let mut open = self.open_record(key, &path, Some(&stored)).or_else(|_| self.open_lossy(txn, key))?;
+        let (mut keys, is_done) = (Records::new(record::keys(self.id)), self.discard_all_at_once(txn, seen)?);
+        while !is_done && let Some((path, stored)) = keys.next(txn)? {
+            let opened = self.open_record(path.clone(), &stored);
+            let mut open = opened.or_else(|_| self.open_lossy(txn, record::key_in(&path)?))?;
             self.discard_in_cells(txn, &mut open, seen)?;
             self.close(txn, open);
         }
@@ -142,6 +156,10 @@ impl Partition {
     }
 
     fn discard_in_cells(&mut self, txn: &mut Txn<'_>, open: &mut OpenKey, seen: &Context) -> Result<(), StoreError> {
+        if self.discard_key_at_once(txn, open, seen)? {
+            return Ok(());
+        }
+        txn.expect(open.record.cells)?;
         let mut cells = Cells::new(self.id, open);
         while let Some(listed) = cells.next(txn)? {
             let id = listed.0.clone();

@@ -60,6 +60,13 @@ pub trait Procedures: fmt::Debug + Send + Sync {
         false
     }
 
+    /// Returns whether a call may be rolled back for its length and run again as a [`Job`](crate::Job), on another thread.
+    /// It must then have no effects outside its keys.
+    fn may_become_job(&self, call: &[u8]) -> bool {
+        let _ = call;
+        false
+    }
+
     /// Returns whether writes are being watched; called before each write. If so, notes are taken
     /// ([`Keys::take_notes`]), and every write except calls and partition clears goes through [`Procedures::write`].
     fn is_watched(&self) -> bool {

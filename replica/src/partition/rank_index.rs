@@ -16,6 +16,8 @@ use crate::model::place::CellKind;
 
 /// Indexes of fewer cells are built on demand and not cached.
 const KEPT_FROM_CELLS: usize = 256;
+/// A sorted set of this size is indexed as it grows and by the scrub, and its index is kept while it is idle.
+pub(super) const INDEXED_FROM_SCORES: u64 = 4_096;
 /// The memory limit for all indexes of one core.
 const KEPT_BYTES: usize = 256 * 1024 * 1024;
 /// An unused index is dropped after this many one-second rounds.
@@ -286,6 +288,15 @@ pub(super) struct Orders {
     touched: BTreeSet<Vec<u8>>,
 }
 
+/// A clone is empty, under the same budget.
+impl Clone for Orders {
+    fn clone(&self) -> Self {
+        let mut empty = Self::default();
+        empty.within(self.budget.clone());
+        empty
+    }
+}
+
 impl Drop for Orders {
     fn drop(&mut self) {
         self.clear();
@@ -377,7 +388,9 @@ impl Orders {
 
     /// Commits the changes of the current event.
     pub(super) fn settle(&mut self) {
-        self.passing = None;
+        if self.passing.is_some() {
+            self.passing = None;
+        }
         if !self.touched.is_empty() {
             self.touched.clear();
         }
@@ -392,8 +405,9 @@ impl Orders {
         let is_too_much = self.budget.0.load(Ordering::Relaxed) > KEPT_BYTES;
         let mut idle = Vec::new();
         for (key, kinds) in &mut self.kept {
-            kinds.values_mut().for_each(|kept| kept.idle_rounds += 1);
-            if is_too_much || kinds.values().all(|kept| kept.idle_rounds > KEPT_ROUNDS) {
+            kinds.values_mut().for_each(|kept| kept.idle_rounds = kept.idle_rounds.saturating_add(1));
+            let is_large = kinds.get(&CellKind::Score).is_some_and(|kept| kept.order.len() >= INDEXED_FROM_SCORES);
+            if is_too_much || !is_large && kinds.values().all(|kept| kept.idle_rounds > KEPT_ROUNDS) {
                 idle.push(key.clone());
             }
         }

@@ -24,7 +24,7 @@ use crate::partition::Partition;
 use crate::record::{self, DotTable};
 use crate::store::Txn;
 
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct Stability {
     stable: Context,
     settled: Context,

@@ -21,7 +21,7 @@ use crate::record;
 use crate::store::Txn;
 
 /// A stream being received.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct Inbound {
     pub(crate) source: NodeId,
     /// Whether the receiver is an owner that fell behind, rather than a new one.

@@ -69,7 +69,7 @@ impl Partition {
 
     /// The missing events by key; nothing if the log lacks any, or one concerns the whole partition.
     #[expect(clippy::type_complexity, reason = "events by key, used here only")]
-    fn touched_by(
+    pub(super) fn touched_by(
         &self,
         txn: &Txn<'_>,
         missing: &Context,

@@ -16,10 +16,12 @@ use crate::error::StoreError;
 use crate::hash_tree::{FANOUT, HashTree, LEAVES, first_hash_of};
 use crate::id::{Cell, Dot, Entry, NodeId, Seen};
 use crate::message::{Change, KeyState, Ticket};
-use crate::model::place::{self, CellId, Place};
+use crate::model::place::{CellId, CellKind, Place};
 use crate::operation::ByteString;
 use crate::pack::key;
 use crate::partition::damaged::Recount;
+use crate::partition::rank_index::INDEXED_FROM_SCORES;
+use crate::partition::removal::Summary;
 use crate::partition::{Joined, OpenKey, Partition};
 use crate::record::{self, KeyHash, KeyRecord};
 use crate::store::Txn;
@@ -32,10 +34,11 @@ const KEY_COSTS_BYTES: usize = 1_024;
 pub(crate) const NO_QUESTION: Ticket = Ticket(0);
 
 /// The checksums of a partition, and the results of comparing them.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct Sums {
     /// Not known before the first scrub.
     tree: Option<HashTree>,
+    pub(super) summary: Summary,
     /// The size of the key and cell records, once known.
     bytes: u64,
     scrub: Option<Pass>,
@@ -45,14 +48,15 @@ pub(crate) struct Sums {
     suspected: BTreeMap<NodeId, Suspicion>,
     /// The time and ticket of the last request to each replica.
     asked: BTreeMap<NodeId, (u64, Ticket)>,
-    /// The changes of the current call, to undo if it fails.
-    undo: Option<Vec<Replaced>>,
+    /// The changes of the current write, to undo if it fails.
+    undo: Vec<Replaced>,
+    is_recording: bool,
     /// Whether the current event has undone such changes.
     is_undone: bool,
 }
 
 /// The difference between the checksums of two replicas.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 struct Suspicion {
     /// Their clock at that time.
     clock: Context,
@@ -61,12 +65,21 @@ struct Suspicion {
     nodes: [(u64, u32); FANOUT],
 }
 
-/// A key that has changed: the path of its record, the key, its digests, whether it was and is present, and by how many
-/// bytes it has grown.
-type Replaced = (Vec<u8>, Vec<u8>, (u64, u64), (bool, bool), i64);
+/// A key that has changed.
+#[derive(Clone, Copy, Debug)]
+struct Replaced {
+    hash: u64,
+    /// Whether the current scrub has passed it.
+    is_passed: bool,
+    /// Its digest before and after.
+    digests: (u64, u64),
+    /// Whether it was present, and is.
+    present: (bool, bool),
+    grown_bytes: i64,
+}
 
 /// A scrub in progress, with the checksums of the keys that it has passed.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 struct Pass {
     tree: HashTree,
     /// The path of the last key it has looked at.
@@ -84,27 +97,42 @@ pub(crate) struct Scrubbed {
     pub(crate) is_done: bool,
     /// Whether the checksums are known for the first time since the start.
     pub(crate) is_first: bool,
+    /// Whether it stopped before a key with too many cells.
+    pub(crate) is_at_large_key: bool,
     /// Descriptions of the damage found.
     pub(crate) damage: Vec<String>,
 }
 
 impl Sums {
-    /// Starts recording a call's changes.
+    /// Returns the summary of the cells, once a scrub has read them all.
+    pub(super) fn summary(&self) -> Option<&Summary> {
+        self.tree.as_ref().map(|_| &self.summary)
+    }
+
+    /// Records that the partition has no keys left.
+    pub(super) fn empty(&mut self) {
+        *self = Self { tree: self.tree.as_ref().map(|_| HashTree::new()), ..Self::default() };
+    }
+
+    /// Starts recording a write's changes.
     pub(super) fn note(&mut self) {
-        (self.undo, self.is_undone) = (Some(Vec::new()), false);
+        self.undo.clear();
+        (self.is_recording, self.is_undone) = (true, false);
     }
 
-    /// Commits the call's changes.
+    /// Commits the write's changes.
     pub(super) fn settle(&mut self) {
-        self.undo = None;
+        self.undo.clear();
+        self.undo.shrink_to(4);
+        (self.is_recording, self.is_undone) = (false, false);
     }
 
-    /// Undoes the changes of a failed call.
+    /// Undoes the changes of a failed write.
     pub(super) fn undo(&mut self) {
-        let undo = self.undo.take().unwrap_or_default();
-        self.is_undone = !undo.is_empty();
-        for (path, key, (before, after), (was, is), grown) in undo.into_iter().rev() {
-            self.replace(&path, &key, (after, before), (is, was), -grown);
+        self.is_undone = std::mem::take(&mut self.is_recording);
+        for change in std::mem::take(&mut self.undo).into_iter().rev() {
+            let Replaced { digests: (before, after), present: (was, is), grown_bytes, .. } = change;
+            self.apply(Replaced { digests: (after, before), present: (is, was), grown_bytes: -grown_bytes, ..change });
         }
     }
 
@@ -116,23 +144,23 @@ impl Sums {
     }
 
     /// Records a change in a key's digest, presence and size.
-    pub(crate) fn replace(&mut self, path: &[u8], key: &[u8], digests: (u64, u64), present: (bool, bool), grown: i64) {
-        if let Some(undo) = &mut self.undo {
-            undo.push((path.to_vec(), key.to_vec(), digests, present, grown));
+    pub(crate) fn replace(&mut self, path: &[u8], hash: u64, digests: (u64, u64), present: (bool, bool), grown: i64) {
+        let is_passed = self.scrub.as_ref().and_then(|pass| pass.last.as_deref()).is_some_and(|last| path <= last);
+        let change = Replaced { hash, is_passed, digests, present, grown_bytes: grown };
+        if self.is_recording {
+            self.undo.push(change);
         }
-        self.bytes = self.bytes.saturating_add_signed(grown);
-        let (before, after) = digests;
-        if before != after
-            && let Some(tree) = &mut self.tree
-        {
-            tree.replace(key, before, after);
-        }
-        if let Some(pass) = &mut self.scrub
-            && pass.last.as_ref().is_some_and(|last| path <= last.as_slice())
-        {
-            pass.tree.replace(key, before, after);
-            pass.live_keys = (pass.live_keys + u64::from(present.1)).saturating_sub(u64::from(present.0));
-            pass.bytes = pass.bytes.saturating_add_signed(grown);
+        self.apply(change);
+    }
+
+    fn apply(&mut self, change: Replaced) {
+        let Replaced { hash, is_passed, digests: (before, after), present: (was, is), grown_bytes } = change;
+        self.bytes = self.bytes.saturating_add_signed(grown_bytes);
+        self.tree.iter_mut().for_each(|tree| tree.replace_hashed(hash, before, after));
+        if let Some(pass) = self.scrub.as_mut().filter(|_| is_passed) {
+            pass.tree.replace_hashed(hash, before, after);
+            pass.live_keys = (pass.live_keys + u64::from(is)).saturating_sub(u64::from(was));
+            pass.bytes = pass.bytes.saturating_add_signed(grown_bytes);
         }
     }
 }
@@ -148,22 +176,45 @@ impl Partition {
         self.sums.tree.as_ref().map(|_| self.sums.bytes)
     }
 
-    /// Continues the scrub for about `budget_bytes`.
-    pub(crate) fn scrub(&mut self, txn: &mut Txn<'_>, budget_bytes: usize) -> Result<Scrubbed, StoreError> {
-        let mut found = Scrubbed::default();
+    /// Returns the paths of the keys that the scrub reads next: one more than `most`, if there are as many.
+    fn next_to_scrub(&mut self, txn: &Txn<'_>, most: usize) -> Result<Vec<Vec<u8>>, StoreError> {
         let (prefix, mut paths) = (record::keys(self.id), Vec::new());
         let last = self.sums.scrub.get_or_insert_default().last.clone();
-        let most = budget_bytes / KEY_COSTS_BYTES + 1;
         txn.scan(&prefix, last.as_deref().unwrap_or(&prefix), &mut |path, _| {
             if last.as_deref() != Some(path) {
                 paths.push(path.to_vec());
             }
             if paths.len() > most { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
         })?;
+        Ok(paths)
+    }
+
+    /// Scrubs the next key, however large it is.
+    pub(crate) fn scrub_next_key(&mut self, txn: &mut Txn<'_>) -> Result<Scrubbed, StoreError> {
+        let mut found = Scrubbed::default();
+        for path in self.next_to_scrub(txn, 0)? {
+            self.adopt_orphans(txn, Some(&path), &mut found)?;
+            self.pass(txn, path, &mut found)?;
+        }
+        Ok(found)
+    }
+
+    /// Continues the scrub for about `budget_bytes`, or up to a key with more than `most_cells`.
+    pub(crate) fn scrub(
+        &mut self,
+        txn: &mut Txn<'_>,
+        budget_bytes: usize,
+        most_cells: u64,
+    ) -> Result<Scrubbed, StoreError> {
+        let mut found = Scrubbed::default();
+        let paths = self.next_to_scrub(txn, budget_bytes / KEY_COSTS_BYTES + 1)?;
         let mut left = paths.len();
         for path in paths {
             if found.bytes >= budget_bytes {
                 break;
+            }
+            if most_cells < u64::MAX && self.is_larger(txn, record::key_in(&path)?, most_cells) {
+                return Ok(Scrubbed { is_at_large_key: true, ..found });
             }
             left -= 1;
             self.adopt_orphans(txn, Some(&path), &mut found)?;
@@ -243,7 +294,11 @@ impl Partition {
             return Ok((0, true, 0));
         }
         let mut open = self.open(txn, key)?;
-        let Recount { record: actual, bytes: of_cells, broken } = self.recount(txn, key)?;
+        let mut summary = self.sums.summary.clone();
+        summary.note(key, &open.record.value.live, &self.meta.clock);
+        let Recount { record: actual, bytes: of_cells, broken } =
+            self.recount_with(txn, key, |live| summary.note(key, live, &self.meta.clock))?;
+        self.sums.summary = summary;
         found.bytes += KEY_COSTS_BYTES + key::size_of(&open.record.value) + of_cells as usize;
         bytes += of_cells;
         let decodes = broken.is_empty();
@@ -252,7 +307,7 @@ impl Partition {
             found.damage.push(format!("a cell of key {:?} is unreadable ({why})", name()));
         }
         let KeyRecord { counts, has_deadline, cells, .. } = actual;
-        let digest = actual.digest ^ place::of_cell(&CellId::value(), &open.record.value.live);
+        let digest = actual.digest ^ open.record.value_digest;
         let is_present = counts.shown(reading::is_present(&open.record.value.live)).is_some();
         let OpenKey { record, .. } = &open;
         let is_right =
@@ -265,6 +320,9 @@ impl Partition {
             let record = &mut open.record;
             (record.counts, record.has_deadline, record.cells, record.digest) = (counts, has_deadline, cells, digest);
             self.close(txn, open);
+        }
+        if decodes && counts.of(CellKind::Score) >= INDEXED_FROM_SCORES {
+            self.with_order(txn, key, CellKind::Score, |_| ())?;
         }
         Ok((digest, is_present, bytes))
     }

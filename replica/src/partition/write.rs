@@ -10,10 +10,12 @@ use crate::id::{Actor, Dot, Entry, Seen};
 use crate::message::Change;
 use crate::model::place::{CellId, CellKind, Place};
 use crate::operation::{ByteString, Failure, Observed, Write, Written};
+use crate::partition::cells::Digest;
 use crate::partition::cursor::{Cells, Records};
 use crate::partition::noted::{Noted, Notes};
 use crate::partition::procedure::Procedures;
-use crate::partition::rank_index::Stand;
+use crate::partition::rank_index::{INDEXED_FROM_SCORES, Stand};
+use crate::partition::removal::is_of_counters;
 use crate::partition::{Keys, OpenCell, OpenKey, Partition};
 use crate::record::{self, value_bytes};
 use crate::store::Txn;
@@ -77,26 +79,27 @@ impl Partition {
         let watched = order.procedures.is_watched();
         let notes = if watched { Notes::wanted() } else { Notes::default() };
         let mut writing = Writing { notes, ..Writing::new(order.moment) };
-        match order.write {
-            Write::Clear => self.clear(txn, &mut writing)?,
+        self.sums.note();
+        let outcome = match order.write {
+            Write::Clear => self.clear(txn, &mut writing).map_err(Failure::from),
             Write::Call(call) => {
-                self.sums.note();
                 let mut keys = Keys::new(self, txn, &mut writing);
                 let said = order.procedures.call(&call.0, &mut keys);
-                let said = keys.verdict(said);
-                match said {
-                    Ok(_) | Err(Failure::Store(_)) => self.sums.settle(),
-                    Err(_) => self.sums.undo(),
-                }
-                writing.written.said = ByteString(said?);
+                keys.verdict(said).map(|said| writing.written.said = ByteString(said))
             }
             write if watched => {
                 let mut keys = Keys::new(self, txn, &mut writing).unmetered();
-                writing.written = order.procedures.write(key, write, &mut keys)?;
+                order.procedures.write(key, write, &mut keys).map(|written| writing.written = written)
             }
-            write => self.write_key(txn, key, write, &mut writing)?,
+            write => self.write_key(txn, key, write, &mut writing),
+        };
+        match outcome {
+            _ if txn.is_exhausted() => self.sums.undo(),
+            // After a failure of the store, the checksums are recomputed.
+            Ok(()) | Err(Failure::Store(_)) => self.sums.settle(),
+            Err(_) => self.sums.undo(),
         }
-        Ok((writing.written, writing.changes))
+        outcome.map(|()| (writing.written, writing.changes))
     }
 
     /// A write to one key.
@@ -159,18 +162,20 @@ impl Partition {
         change: impl FnOnce(&mut Self, &mut Txn<'_>, &mut OpenKey, &mut Writing) -> Result<(), Failure>,
     ) -> Result<(), Failure> {
         let events = writing.changes.len();
-        let mut open = self.open(txn, key)?;
+        let mut open = OpenKey::absent(key);
+        self.fill(txn, &mut open, Digest::Wanted)??;
         let mut ttls = self.ttls(txn, &open)?;
         let due = ttls.take_if(|ttls| ttls.passed(writing.now_ms()) > 0);
         // What has expired is removed only if the write is executed; one that takes every kind of key is.
-        let undo = (due.is_some() && wanted.is_some()).then(|| (txn.mark(), self.meta.clone(), self.dirty));
+        let undo = (due.is_some() && wanted.is_some()).then(|| Box::new((txn.mark(), self.meta.clone(), self.dirty)));
         if let Some(due) = due {
             self.expire(txn, &mut open, &due, writing)?;
             ttls = self.ttls(txn, &open)?;
         }
-        let before = Self::before_write(&open, ttls.as_ref(), writing);
+        let (before, scores) =
+            (Self::before_write(&open, ttls.as_ref(), writing), open.record.counts.of(CellKind::Score));
         if let Err(refused) = check_kind(&open, wanted).and_then(|()| change(self, txn, &mut open, writing)) {
-            if let Some((mark, meta, dirty)) = undo {
+            if let Some((mark, meta, dirty)) = undo.map(|undo| *undo) {
                 txn.go_back(&mark);
                 (self.meta, self.dirty) = (meta, dirty);
                 self.ends.get_mut().clear();
@@ -183,7 +188,10 @@ impl Partition {
             return Ok(());
         }
         self.after_write(txn, &mut open, &before, writing)?;
-        self.close(txn, open);
+        if scores < INDEXED_FROM_SCORES && open.record.counts.of(CellKind::Score) >= INDEXED_FROM_SCORES {
+            self.with_order(txn, key, CellKind::Score, |_| ())?;
+        }
+        self.save(txn, &mut open);
         Ok(())
     }
 
@@ -261,7 +269,7 @@ impl Partition {
         if open.record.cells > 0 {
             self.remove_key(txn, open, &Put::Nothing, writing)?;
         }
-        let cell = self.load_cell(txn, open, CellId::value())?;
+        let cell = Self::take_value(open);
         writing.written.changed = 1;
         self.put(txn, open, cell, &Put::Value(value), writing);
         Ok(())
@@ -419,8 +427,9 @@ impl Partition {
         let mut seen = self.meta.clock.clone();
         seen.union(&self.meta.residual);
         let (mut keys, mut resets) = (Records::new(record::keys(self.id)), Vec::new());
-        while let Some((path, stored)) = keys.next(txn)? {
-            let open = self.open_record(record::key_in(&path)?, &path, Some(&stored))?;
+        let is_unread = self.may_remove_unread(txn, None)?;
+        while !is_unread && let Some((path, stored)) = keys.next(txn)? {
+            let open = self.open_record(path, &stored)?;
             let of_key = self.see_cells(txn, &open, &Put::Nothing, &mut seen)?;
             resets.extend((!of_key.is_empty()).then_some((open.key, of_key)));
         }
@@ -446,6 +455,10 @@ impl Partition {
         put: &Put<'_>,
         seen: &mut Context,
     ) -> Result<Vec<(CellId, Vec<Seen>)>, StoreError> {
+        if open.record.cells > 1 && self.may_remove_unread(txn, Some(open))? {
+            return Ok(Vec::new());
+        }
+        txn.expect(open.record.cells)?;
         let (mut cells, mut resets) = (Cells::new(self.id, open), Vec::new());
         while let Some(listed) = cells.next(txn)? {
             let cell = self.load_listed(txn, open, listed)?;
@@ -475,9 +488,6 @@ impl Partition {
     /// that an event not yet known everywhere might need.
     fn content(&self, cell: &OpenCell, seen: &Context, put: &Put<'_>, noted: &[Seen]) -> Option<Content<Actor>> {
         let mut marks = Vec::new();
-        let is_of_counters = |content: &Content<Actor>| {
-            matches!(content, Content::Tally(_)) || content.seen().iter().any(|seen| seen.mark.upto > 0)
-        };
         if cell.state.live.iter().any(|(_, entry)| is_of_counters(&entry.content)) || !noted.is_empty() {
             marks = self.marks(cell, seen, noted, !matches!(put, Put::Expired));
         }

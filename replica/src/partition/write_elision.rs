@@ -14,7 +14,7 @@ use crate::id::Dot;
 use crate::partition::{OpenCell, Partition};
 
 /// The highest counter of this incarnation that a client or peer may have observed.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct Shown(Cell<u64>);
 
 impl Shown {

@@ -18,6 +18,12 @@ pub(crate) struct Disk {
 }
 
 impl Disk {
+    /// Creates an empty disk whose store removes large keys by prefix, or one by one.
+    pub(crate) fn new(removes_prefixes: bool) -> Self {
+        let store = if removes_prefixes { MemoryStore::with_prefix_removal() } else { MemoryStore::new() };
+        Self { visible: store.clone(), durable: store, ..Self::default() }
+    }
+
     pub(crate) fn write(&mut self, batch: Batch) {
         self.visible.apply(&batch);
         self.unsynced.push_back(batch);

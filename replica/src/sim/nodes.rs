@@ -7,8 +7,8 @@ use crate::sim::network::Packet;
 use crate::sim::{MANY_EVENTS, Node, START_WALL_MS, Sabotage, What, World, member, partition};
 use crate::{
     Action, Actor, Callers, Cluster, ClusterAction, Contents, Context, Core, DEFAULT_REPLICAS, Durability, Event,
-    HEARTBEAT_MS, Incarnation, Member, Message, Now, Operation, PartitionId, PartitionSet, Presence, Request, Settings,
-    TICK_MS,
+    HEARTBEAT_MS, Incarnation, JobResult, Member, MemoryStore, Message, Now, Operation, PartitionId, PartitionSet,
+    Presence, Request, Settings, TICK_MS,
 };
 
 impl World<'_> {
@@ -52,6 +52,8 @@ impl World<'_> {
             stand_in_bytes,
             log_bytes,
             verify_every_ms: 500,
+            // In every other life, all but the smallest requests become jobs.
+            job_records: (node.life as usize / 2 + n).is_multiple_of(2).then_some(8),
             // Copies of a disk may live on longer than the whole run lasts.
             over_after_ms: if self.plan.copies { u64::MAX } else { 0 },
             ..Settings::default()
@@ -130,16 +132,35 @@ impl World<'_> {
     }
 
     pub(super) fn core(&mut self, n: usize, event: Event) {
+        self.knew = self.known_before_clear(n, &event);
+        self.on_core(n, |core, now, store, actions| core.handle(now, event, store, actions));
+    }
+
+    /// Ends a job, and handles the events that waited for it.
+    pub(super) fn finish(&mut self, n: usize, result: JobResult) {
+        self.knew = self.known_before_clear(n, &Event::Due);
+        let Some(outcome) = self.on_core(n, |core, now, store, actions| core.finish_job(now, result, store, actions))
+        else {
+            return;
+        };
+        self.outcome.jobs += u64::from(outcome.is_committed);
+        outcome.waiting.into_iter().for_each(|event| self.core(n, event));
+    }
+
+    fn on_core<R>(
+        &mut self,
+        n: usize,
+        work: impl FnOnce(&mut Core, Now, &MemoryStore, &mut Vec<Action>) -> R,
+    ) -> Option<R> {
         let now = Now {
             mono_ms: self.now_ms,
             wall_ms: (START_WALL_MS as i64 + self.now_ms as i64 + self.nodes[n].wall_offset_ms) as u64,
         };
-        self.knew = self.known_before_clear(n, &event);
         let node = &mut self.nodes[n];
-        let Some((core, _)) = &mut node.running else { return };
+        let (core, _) = node.running.as_mut()?;
         let mut actions = Vec::new();
         let before = core.clock(partition()).cloned().unwrap_or_default();
-        core.handle(now, event, &node.disk.visible, &mut actions);
+        let result = work(core, now, &node.disk.visible, &mut actions);
         // Retiring incarnations fills gaps in the clock, which may cover events that were lost with a disk.
         let news = core.clock(partition()).map_or_else(Context::new, |clock| clock.minus(&before));
         if news.stretches().any(|(first, _)| first.actor.node == self.nodes[n].id) {
@@ -153,6 +174,12 @@ impl World<'_> {
         for action in actions {
             self.act(n, action);
         }
+        while let Some(job) = self.nodes[n].running.as_mut().and_then(|(core, _)| core.take_job()) {
+            let (result, life) = (job.run(&self.nodes[n].disk.visible), self.nodes[n].life);
+            let done = self.now_ms + self.dice.between(1, 30);
+            self.at(done, What::Finish { node: n, life, result });
+        }
+        Some(result)
     }
 
     /// The events known to a node that may be about to clear the partition. If the clear has waited for other requests,

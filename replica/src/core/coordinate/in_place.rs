@@ -11,6 +11,7 @@
 //! to a partition, requests wait until the reads and writes on the old route are answered.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Bound::{Included, Unbounded};
 
 use crate::core::coordinate::route::in_time_left;
 use crate::core::coordinate::{Awaited, Parked, Pending};
@@ -158,10 +159,12 @@ impl Core {
         None
     }
 
-    /// Dispatches queued requests whose predecessors are answered, and fails those that have timed out.
-    pub(in crate::core) fn go_on_behind_reads(&mut self, step: &mut Step<'_>) {
+    /// Dispatches queued requests whose predecessors are answered, and fails those that have timed out: in all
+    /// partitions, or `only` in one.
+    pub(in crate::core) fn go_on_behind_reads(&mut self, step: &mut Step<'_>, only: Option<PartitionId>) {
         let (mut free, mut late, now_ms) = (Vec::new(), Vec::new(), step.now.mono_ms);
-        self.in_place.retain(|_, in_place| {
+        let partitions = only.map_or((Unbounded, Unbounded), |it| (Included(it), Included(it)));
+        let ended = self.in_place.extract_if(partitions, |_, in_place| {
             late.extend(in_place.behind.extract_if(.., |parked| parked.deadline_ms <= now_ms));
             in_place.reads.retain(|ticket| self.pending.contains_key(ticket));
             in_place.last_words.retain(|(ticket, until_ms)| {
@@ -177,8 +180,9 @@ impl Core {
             if is_over {
                 free.append(&mut in_place.behind);
             }
-            !is_over
+            is_over
         });
+        ended.for_each(drop);
         for Parked { origin, request, .. } in late {
             let need = request.quorum.need(1);
             step.out.push(origin.fail(self.no_quorum(request.partition, need, Vec::new(), false)));

@@ -49,6 +49,13 @@ impl Core {
     /// `None`, and the caller submits the request as an [`Event::Client`](crate::Event::Client).
     #[must_use]
     pub fn read_alone(&self, now: Now, request: &Request, store: &dyn Store) -> Option<Answer> {
+        if self.jobs.has(request.partition) { None } else { self.read_ahead(now, request, store) }
+    }
+
+    /// As [`Core::read_alone`], but ahead of a [job](crate::Job) on the partition and the requests that wait for it. Its
+    /// client must have no other request in flight.
+    #[must_use]
+    pub fn read_ahead(&self, now: Now, request: &Request, store: &dyn Store) -> Option<Answer> {
         let Operation::Read(read) = &request.operation else { return None };
         let partition = request.partition;
         let replicas = self.view.as_ref()?.replicas(partition);
@@ -62,7 +69,12 @@ impl Core {
         if request.tells == Exposure::Events {
             slot.show();
         }
-        let found = slot.read(&Txn::new(store, Edits::new()), &request.key, read, now.wall_ms);
+        let mut txn = Txn::new(store, Edits::new());
+        txn.limit(self.settings.job_records);
+        let found = slot.read(&txn, &request.key, read, now.wall_ms);
+        if txn.is_exhausted() {
+            return None;
+        }
         let receipt = Receipt::read_by(self.me.node);
         Some(match found {
             Ok(found) => Answer::Found(Found { receipt, ..found }),
@@ -70,7 +82,7 @@ impl Core {
         })
     }
 
-    /// Reads locally, and asks other nodes if the quorum needs them.
+    /// Reads locally, unless a job has `found` the result, and asks other nodes if the quorum needs them.
     ///
     /// # Errors
     /// The failure, with the key and the read so that the caller can forward them.
@@ -78,8 +90,8 @@ impl Core {
         &mut self,
         step: &mut Step<'_>,
         task: Task,
-        key: Vec<u8>,
-        read: Read,
+        (key, read): (Vec<u8>, Read),
+        found: Option<Found>,
     ) -> Result<(), Box<(Failure, Vec<u8>, Read)>> {
         let Task { origin, partition, keeps_session, .. } = task;
         let (me, now_ms) = (self.me.node, step.now.wall_ms);
@@ -88,9 +100,18 @@ impl Core {
         let can_answer = owns && self.can_be_read(partition);
         let alone = can_answer.then(|| Receipt { holders: vec![own] }).filter(|own| self.is_enough(task, own));
         let at_once = alone.or_else(|| self.agreed(step, task, own, (&key, &read)).filter(|_| can_answer));
+        let may_be_job = match &read {
+            Read::Cells(_) => false,
+            Read::Call(call) => self.procedures.may_become_job(&call.0),
+            _ => true,
+        };
+        let budget = self.budget(step, partition).filter(|_| can_answer && may_be_job);
         if let Some(receipt) = at_once {
             let looking = self.looking(step, &read);
-            let found = self.on_partition(step, partition, |p, txn| {
+            let found = self.attempt(step, partition, budget, |p, txn| {
+                if let Some(found) = found {
+                    return Ok(found);
+                }
                 let found = p.read(txn, &key, &read, now_ms)?;
                 looking.carry_out(p, txn, found)
             });
@@ -103,7 +124,11 @@ impl Core {
             return Ok(());
         }
         let looking = self.looking(step, &read);
-        let looked = self.on_partition(step, partition, |p, txn| {
+        let looked = self.attempt(step, partition, budget, |p, txn| {
+            let state = |p: &Partition| (p.clock().clone(), p.minted(), !p.clock().has_all_of(&p.ahead));
+            if let Some(found) = found {
+                return Ok((p.read_digest(txn, &key, &read)?, found, None, state(p)));
+            }
             // For a whole key, a later merge uses the state at that time.
             let (mut found, digest, view) = p.look(txn, &key, &read, now_ms)?;
             // Whether a stand-in holds all of a string shows in its cell.
@@ -112,7 +137,7 @@ impl Core {
                 found.cells = p.read(txn, &key, &Read::Cells(vec![CellId::value()]), now_ms)?.cells;
             }
             let found = looking.carry_out(p, txn, found)?;
-            Ok::<_, Failure>((digest, found, view, (p.clock().clone(), p.minted(), !p.clock().has_all_of(&p.ahead))))
+            Ok::<_, Failure>((digest, found, view, state(p)))
         });
         let (own_digest, found, view, (clock, minted, is_ahead)) = match looked {
             Ok(looked) => looked,
@@ -304,7 +329,7 @@ impl Core {
     }
 
     /// Prepares the read's procedure call, if it has one.
-    fn looking(&mut self, step: &Step<'_>, read: &Read) -> Looking {
+    pub(super) fn looking(&mut self, step: &Step<'_>, read: &Read) -> Looking {
         let Read::Call(call) = read else { return Looking(None) };
         Looking(Some((call.clone(), Arc::clone(&self.procedures), self.moment(step.now))))
     }
@@ -364,10 +389,15 @@ fn own_since(me: Actor, then: u64, now: u64) -> Context {
 }
 
 /// A read-only procedure call and its time.
-struct Looking(Option<(ByteString, Arc<dyn Procedures>, Moment)>);
+pub(super) struct Looking(Option<(ByteString, Arc<dyn Procedures>, Moment)>);
 
 impl Looking {
-    fn carry_out(&self, partition: &mut Partition, txn: &mut Txn<'_>, found: Found) -> Result<Found, Failure> {
+    pub(super) fn carry_out(
+        &self,
+        partition: &mut Partition,
+        txn: &mut Txn<'_>,
+        found: Found,
+    ) -> Result<Found, Failure> {
         let Some((call, procedures, moment)) = &self.0 else { return Ok(found) };
         Ok(Found { said: partition.say(txn, call, procedures.as_ref(), *moment)?, ..found })
     }

@@ -1,7 +1,7 @@
 //! Routing: executes a request on this node, or forwards it to another.
 
 use crate::core::coordinate::{Awaited, Pending, Share, Task};
-use crate::core::{Action, Core, Origin, RequestId, RetryPolicy, Step, TICK_MS};
+use crate::core::{Action, Core, Event, Origin, RequestId, RetryPolicy, Step, TICK_MS};
 use crate::id::{NodeId, PartitionId};
 use crate::message::{Message, Ticket};
 use crate::operation::{Answer, Failure, Operation, Request};
@@ -23,6 +23,9 @@ pub(super) fn in_time_left(step: &Step<'_>, request: Request, deadline_ms: u64) 
 
 impl Core {
     pub(in crate::core) fn on_client(&mut self, step: &mut Step<'_>, id: RequestId, request: Request) {
+        if self.jobs.has(request.partition) {
+            return self.jobs.wait(request.partition, Event::Client(id, request), step.now);
+        }
         let origin = Origin::Client(id);
         let Some(view) = self.view.clone() else {
             return step.out.push(origin.fail(Failure::NotAnOwner));
@@ -84,6 +87,9 @@ impl Core {
         request: Request,
         share: Option<Share>,
     ) {
+        if self.jobs.has(request.partition) {
+            return self.jobs.wait(request.partition, Event::Peer(from, Message::Forward(ticket, request)), step.now);
+        }
         let origin = Origin::Node(from, ticket, request.partition);
         let partition = request.partition;
         let follows_writes = matches!(request.operation, Operation::Write(_) | Operation::Read(_));

@@ -27,7 +27,7 @@ impl Core {
         key: &[u8],
         write: &Write,
     ) -> Result<(), Failure> {
-        let Task { origin, partition, need, .. } = task;
+        let partition = task.partition;
         if self.amnesia {
             return Err(Failure::NotAnOwner);
         }
@@ -47,7 +47,9 @@ impl Core {
         let moment = Moment { is_blind: !self.may_read(partition), ..self.moment(step.now) };
         let procedures = Arc::clone(&self.procedures);
         let order = Order { write, moment, procedures: procedures.as_ref() };
-        let outcome = self.on_partition(step, partition, |p, txn| {
+        let may_be_job = !moment.is_blind && !matches!(write, Write::Call(call) if !procedures.may_become_job(&call.0));
+        let budget = self.budget(step, partition).filter(|_| may_be_job);
+        let outcome = self.attempt(step, partition, budget, |p, txn| {
             let (written, changes) = match task.tells {
                 Exposure::Values => p.write(txn, key, &order)?,
                 Exposure::Events => p.show_all_within(|p| p.write(txn, key, &order))?,
@@ -62,7 +64,21 @@ impl Core {
             Ok::<_, Failure>((written, changes))
         });
         self.refused_to_stand_in += u64::from(matches!(outcome, Err(Failure::StandInFull { .. })));
-        let (mut written, changes) = outcome?;
+        let (written, changes) = outcome?;
+        self.replicate(step, task, written, changes, Vec::new())
+    }
+
+    /// Sends the delta of an applied write to the other replicas, and answers once a quorum has it. A job has made
+    /// `copies` of it beforehand.
+    pub(super) fn replicate(
+        &mut self,
+        step: &mut Step<'_>,
+        task: Task,
+        mut written: Written,
+        changes: Vec<Change>,
+        copies: Vec<Vec<Change>>,
+    ) -> Result<(), Failure> {
+        let Task { origin, partition, need, .. } = task;
         let minted = self.partitions[usize::from(partition.number())].as_ref().map_or(0, |slot| slot.minted());
         if minted > MAX_RUN_EVENTS / 2 && !std::mem::replace(&mut self.amnesia, true) {
             step.out.push(Action::Amnesia(None));
@@ -90,6 +106,7 @@ impl Core {
         if let (Some((counting, Share::Counts)), Origin::Node(_, ticket, _)) = (task.shared, origin)
             && others.contains(&counting)
             // A large value queues behind bulk traffic; a short answer does not.
+            && copies.is_empty()
             && bytes_of(&changes) < COUNTED_BYTES
         {
             for node in others.into_iter().filter(|node| *node != counting) {
@@ -109,8 +126,8 @@ impl Core {
             return Ok(());
         }
         let ticket = self.ticket();
-        let copies = std::iter::repeat_n(changes, others.len());
-        let deltas = copies.map(|changes| Message::Delta(ticket, partition, asked, changes));
+        let rest = std::iter::repeat_n(changes, others.len().saturating_sub(copies.len()));
+        let deltas = copies.into_iter().chain(rest).map(|changes| Message::Delta(ticket, partition, asked, changes));
         step.out.extend(others.into_iter().zip(deltas).map(|(node, delta)| Action::Send(node, delta)));
         let weight = self.scales.reserve_if_large(written.said.0.len());
         self.pending.insert(ticket, Pending { weight, ..task.pending(step, Awaited::Write(Box::new(written))) });
@@ -139,7 +156,7 @@ impl Core {
         ticket: Ticket,
         (partition, medium): (PartitionId, AckLevel),
         mut written: Box<Written>,
-        changes: &[Change],
+        changes: Vec<Change>,
     ) {
         let holders = std::mem::take(&mut written.receipt.holders);
         if let Some(pending) = self.pending.get_mut(&ticket)
@@ -155,7 +172,7 @@ impl Core {
     }
 
     /// Returns the recipients of a write: all other replicas, reachable or not, and the stand-ins.
-    fn told(&self, task: Task) -> Nodes {
+    pub(super) fn told(&self, task: Task) -> Nodes {
         let Some(view) = &self.view else { return Nodes::new() };
         let replicas = view.replicas(task.partition);
         let stand_ins = view.stand_ins(task.partition).into_iter().filter(|node| !replicas.contains(*node));

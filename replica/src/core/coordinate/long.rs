@@ -1,0 +1,79 @@
+//! Runs requests on large keys as [jobs](crate::core::jobs).
+
+use std::sync::Arc;
+
+use crate::core::coordinate::{Parked, Task};
+use crate::core::{Core, Origin, Step};
+use crate::operation::{Exposure, Failure, Found, Operation, Request};
+use crate::partition::Order;
+
+impl Core {
+    /// Starts a write that has spent its budget again as a job.
+    pub(super) fn write_as_job(&mut self, step: &Step<'_>, task: Task, request: Request) {
+        let (moment, procedures, began_ms) = (self.moment(step.now), Arc::clone(&self.procedures), step.now.mono_ms);
+        let others = self.told(task).len();
+        self.start_job(
+            task.partition,
+            request,
+            move |request, partition, txn| {
+                let Operation::Write(write) = &request.operation else { return Err(Failure::NotUnderstood) };
+                let order = Order { write, moment, procedures: procedures.as_ref() };
+                let (written, mut changes) = match task.tells {
+                    Exposure::Values => partition.write(txn, &request.key, &order)?,
+                    Exposure::Events => partition.show_all_within(|it| it.write(txn, &request.key, &order))?,
+                };
+                if others == 0 {
+                    // No node is sent them, so free them on this thread.
+                    changes = changes.into_iter().take(1).collect::<Box<[_]>>().into_vec();
+                }
+                let copies = (1..others).map(|_| changes.clone()).collect();
+                Ok((written, changes, copies))
+            },
+            move |core, step, request, outcome| match outcome.map(|it| {
+                it.and_then(|(written, changes, copies)| core.replicate(step, task, written, changes, copies))
+            }) {
+                Some(Ok(())) => {}
+                Some(Err(failure)) => core.fail_here(step, task.origin, request, failure),
+                None => core.start_over(step, task, request, began_ms),
+            },
+        );
+    }
+
+    /// Coordinates a read, with its local result if a job has computed that. Starts a job if the read is long.
+    pub(super) fn read_or_fail(&mut self, step: &mut Step<'_>, task: Task, request: Request, found: Option<Found>) {
+        let Operation::Read(read) = request.operation else { return };
+        step.is_exhausted = false;
+        let Err((failure, key, read)) = self.coordinate_read(step, task, (request.key, read), found).map_err(|it| *it)
+        else {
+            return;
+        };
+        if !step.is_exhausted {
+            let request = Request { key, operation: Operation::Read(read), ..request };
+            return self.fail_here(step, task.origin, request, failure);
+        }
+        let (looking, now) = (self.looking(step, &read), step.now);
+        self.start_job(
+            task.partition,
+            Request { key, operation: Operation::Read(read), ..request },
+            move |request, partition, txn| {
+                let Operation::Read(read) = &request.operation else { return Err(Failure::NotUnderstood) };
+                let found = partition.read(txn, &request.key, read, now.wall_ms)?;
+                looking.carry_out(partition, txn, found)
+            },
+            move |core, step, request, outcome| match outcome {
+                Some(Ok(found)) => core.read_or_fail(step, task, request, Some(found)),
+                Some(Err(failure)) => core.fail_here(step, task.origin, request, failure),
+                None => core.start_over(step, task, request, now.mono_ms),
+            },
+        );
+    }
+
+    /// Routes a request again whose job was discarded. A forwarded one keeps its deadline, because its sender does.
+    fn start_over(&mut self, step: &mut Step<'_>, task: Task, request: Request, began_ms: u64) {
+        let from_ms = if matches!(task.origin, Origin::Client(_)) { step.now.mono_ms } else { began_ms };
+        let deadline_ms = from_ms.saturating_add(task.timeout_ms);
+        if deadline_ms >= step.now.mono_ms {
+            self.dispatch(step, Parked { origin: task.origin, request, deadline_ms });
+        }
+    }
+}

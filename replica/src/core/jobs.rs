@@ -1,0 +1,202 @@
+//! Jobs: work on a large key runs on another thread, so that the core serves other partitions meanwhile.
+//!
+//! A request first runs in place, with a budget of records. If that is spent, the attempt is rolled back and becomes a
+//! [`Job`], which works on a copy of the partition. Until the job ends, events that could change the partition wait,
+//! and background work skips it. The copy then replaces the partition, and its edits are one atomic batch.
+//!
+//! Correctness does not depend on that waiting: if the partition or the view has changed after all, the job's result is
+//! discarded, and the work is done again in place.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::sync::Arc;
+
+use crate::core::{Action, Core, Event, Now, Step};
+use crate::id::{Actor, NodeId, PartitionId};
+use crate::layout::View;
+use crate::message::Message;
+use crate::operation::Failure;
+use crate::partition::Partition;
+use crate::store::{Batch, BatchSeq, Edits, Store, Txn};
+
+/// What a core does with a job's result, given whether it was committed.
+type Sequel = Box<dyn FnOnce(&mut Core, &mut Step<'_>, bool) + Send>;
+
+/// Work on a partition. It returns its sequel, and whether it succeeded.
+type Work = Box<dyn FnOnce(&mut Partition, &mut Txn<'_>) -> (Sequel, bool) + Send>;
+
+/// Work that a shell must [run](Job::run), usually on another thread. See [`Settings::job_records`](crate::Settings).
+#[must_use = "its partition waits until it is finished"]
+pub struct Job {
+    partition: Box<Partition>,
+    work: Work,
+}
+
+/// The result of a [`Job`], for [`Core::finish_job`].
+#[must_use = "its partition waits until it is finished"]
+pub struct JobResult {
+    partition: Box<Partition>,
+    is_ok: bool,
+    edits: Edits,
+    sequel: Sequel,
+}
+
+impl fmt::Debug for Job {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "Job({})", self.partition.id)
+    }
+}
+
+impl fmt::Debug for JobResult {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "JobResult({})", self.partition.id)
+    }
+}
+
+impl Job {
+    /// Returns the partition whose records it reads.
+    #[must_use]
+    pub fn partition(&self) -> PartitionId {
+        self.partition.id
+    }
+
+    /// Does the work. `store` must hold the partition's records, with all batches that the core has written.
+    pub fn run(self, store: &dyn Store) -> JobResult {
+        let (Self { mut partition, work }, mut txn) = (self, Txn::new(store, Edits::new()));
+        let (sequel, is_ok) = work(&mut partition, &mut txn);
+        partition.save_meta(&mut txn);
+        JobResult { partition, is_ok, edits: if is_ok { txn.into_edits() } else { Edits::new() }, sequel }
+    }
+}
+
+impl JobResult {
+    /// Returns the edits of the batch that [`Core::finish_job`] writes first if it commits the result.
+    #[must_use]
+    pub fn edits(&self) -> &BTreeMap<Vec<u8>, Option<Vec<u8>>> {
+        &self.edits
+    }
+}
+
+/// The outcome of [`Core::finish_job`].
+#[derive(Debug)]
+#[non_exhaustive]
+#[must_use = "the events that waited must be handled"]
+pub struct JobOutcome {
+    /// Whether its result counts. If not, the core has done the work again.
+    pub is_committed: bool,
+    /// The events that waited for it. The shell must handle them next, in order.
+    pub waiting: Vec<Event>,
+}
+
+/// A job under way, and the state that its result depends on.
+#[derive(Debug)]
+struct Running {
+    me: Actor,
+    view: Option<Arc<View>>,
+    last_batch: BatchSeq,
+    /// Events with their arrival times.
+    waiting: Vec<(Event, u64)>,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Jobs {
+    /// The jobs that the shell has not taken yet.
+    new: Vec<Job>,
+    running: BTreeMap<PartitionId, Running>,
+}
+
+impl Jobs {
+    pub(super) fn has(&self, partition: PartitionId) -> bool {
+        self.running.contains_key(&partition)
+    }
+
+    /// Keeps an event until the partition's job has ended.
+    pub(super) fn wait(&mut self, partition: PartitionId, event: Event, now: Now) {
+        self.running.entry(partition).and_modify(|running| running.waiting.push((event, now.mono_ms)));
+    }
+
+    /// Returns a peer's message, unless it must wait. Answers and quorum reads change nothing, and have deadlines.
+    pub(super) fn admit(&mut self, from: NodeId, message: Message, now: Now) -> Option<Message> {
+        use Message::{DeltaHeld, DeltaRefused, Fetch, FetchedSame, Forwarded, ForwardedBy, HeldUnder};
+        if self.running.is_empty()
+            || !self.has(message.partition())
+            || matches!(
+                message,
+                DeltaHeld(..)
+                    | HeldUnder(..)
+                    | DeltaRefused(..)
+                    | Forwarded(..)
+                    | ForwardedBy(..)
+                    | Fetch(..)
+                    | FetchedSame(..)
+            )
+        {
+            return Some(message);
+        }
+        self.wait(message.partition(), Event::Peer(from, message), now);
+        None
+    }
+}
+
+impl Core {
+    /// Takes the next job that an event has started. Call it after the event's actions.
+    pub fn take_job(&mut self) -> Option<Job> {
+        self.jobs.new.pop()
+    }
+
+    /// Ends a job, and appends the resulting actions to `out`.
+    pub fn finish_job(&mut self, now: Now, result: JobResult, store: &dyn Store, out: &mut Vec<Action>) -> JobOutcome {
+        let JobResult { partition: copy, is_ok, edits, sequel } = result;
+        let slot = self.partitions[usize::from(copy.id.number())].as_mut();
+        let (Some(running), Some(slot)) = (self.jobs.running.remove(&copy.id), slot) else {
+            return JobOutcome { is_committed: false, waiting: Vec::new() };
+        };
+        let is_committed = running.view.as_ref().map(Arc::as_ptr) == self.view.as_ref().map(Arc::as_ptr)
+            && (running.me, running.last_batch) == (self.me, slot.last_batch)
+            && !self.amnesia;
+        let (start, mut step) = (out.len(), Step::new(now, store, out));
+        step.may_start_jobs = false;
+        if is_committed && is_ok {
+            slot.replace_with(*copy);
+            if !edits.is_empty() {
+                self.last_batch.0 += 1;
+                (slot.last_batch, step.edits) = (self.last_batch, edits);
+            }
+        }
+        sequel(self, &mut step, is_committed);
+        if !step.edits.is_empty() {
+            step.out.insert(start, Action::Write(Batch { seq: self.last_batch, edits: step.edits }));
+        }
+        let in_time = |(event, since_ms): (Event, u64)| match event {
+            Event::Peer(from, message) => Some(Event::Peer(from, message.after(now.mono_ms - since_ms)?)),
+            event => Some(event),
+        };
+        JobOutcome { is_committed, waiting: running.waiting.into_iter().filter_map(in_time).collect() }
+    }
+
+    /// Returns the number of records beyond which work on this partition becomes a job, if it may.
+    pub(super) fn budget(&self, step: &Step<'_>, partition: PartitionId) -> Option<u64> {
+        self.settings.job_records.filter(|_| step.may_start_jobs && !self.jobs.has(partition))
+    }
+
+    /// Starts a job. `then` gets the input back, with the outcome of `work`, or with `None` if that was discarded. If
+    /// `work` has succeeded, `then` must not change any partition.
+    pub(super) fn start_job<I: Send + 'static, R: Send + 'static>(
+        &mut self,
+        partition: PartitionId,
+        input: I,
+        work: impl FnOnce(&I, &mut Partition, &mut Txn<'_>) -> Result<R, Failure> + Send + 'static,
+        then: impl FnOnce(&mut Core, &mut Step<'_>, I, Option<Result<R, Failure>>) + Send + 'static,
+    ) {
+        let Some(slot) = self.partitions[usize::from(partition.number())].as_mut() else { return };
+        let running =
+            Running { me: self.me, view: self.view.clone(), last_batch: slot.last_batch, waiting: Vec::new() };
+        self.jobs.running.insert(partition, running);
+        let work: Work = Box::new(move |partition, txn| {
+            let outcome = work(&input, partition, txn);
+            let is_ok = outcome.is_ok();
+            (Box::new(move |core, step, is_committed| then(core, step, input, is_committed.then_some(outcome))), is_ok)
+        });
+        self.jobs.new.push(Job { partition: Box::new(slot.fork()), work });
+    }
+}

@@ -1,0 +1,286 @@
+//! A transaction: the edits of the event being handled, above the store.
+
+use std::cell::Cell;
+use std::cmp::Ordering;
+use std::ops::{Bound, ControlFlow};
+
+use crate::error::StoreError;
+use crate::store::{Edits, PREFIX_REMOVAL, Store, Visit, merge_scan, prefix_end, removed_prefix};
+
+/// The store as the event being handled sees it: its own edits first.
+pub(crate) struct Txn<'s> {
+    store: &'s dyn Store,
+    edits: Edits,
+    /// The undo log, oldest first. It starts at the first mark that is taken after an edit.
+    replaced: Option<Vec<Replaced>>,
+    /// The size of the records that it has put and still holds.
+    put_bytes: usize,
+    /// How many more records it may read or edit. Beyond that, reads fail.
+    budget: Cell<u64>,
+    /// Whether a read has failed for that reason.
+    is_exhausted: Cell<bool>,
+}
+
+const MOST_REMOVED_PREFIXES: usize = 64;
+
+/// A key and its previous edit, if any.
+type Replaced = (Vec<u8>, Option<Option<Vec<u8>>>);
+
+/// A savepoint: the empty transaction, or a length of the undo log. An event may write for thousands of requests, so
+/// copying all edits for each would be quadratic.
+pub(crate) struct Mark(Option<usize>);
+
+impl<'s> Txn<'s> {
+    pub(crate) fn new(store: &'s dyn Store, edits: Edits) -> Self {
+        Self { store, edits, replaced: None, put_bytes: 0, budget: Cell::new(u64::MAX), is_exhausted: Cell::new(false) }
+    }
+
+    /// Limits the records that it may read or edit from now on, or lifts the limit.
+    pub(crate) fn limit(&mut self, records: Option<u64>) {
+        (self.budget, self.is_exhausted) = (Cell::new(records.unwrap_or(u64::MAX)), Cell::new(false));
+    }
+
+    pub(crate) fn is_exhausted(&self) -> bool {
+        self.is_exhausted.get()
+    }
+
+    /// Fails at once if this many records are beyond the limit.
+    pub(crate) fn expect(&self, records: u64) -> Result<(), StoreError> {
+        self.is_exhausted.set(self.is_exhausted.get() || records > self.budget.get());
+        if self.is_exhausted.get() {
+            Err(StoreError("the work is too long to be done in place".to_owned()))
+        } else {
+            Ok(())
+        }
+    }
+
+    fn spend(&self) {
+        self.budget.set(self.budget.get().saturating_sub(1));
+    }
+
+    /// Returns the prefixes that it has removed.
+    fn removed(&self) -> impl Iterator<Item = &[u8]> {
+        self.edits.keys().map_while(|key| removed_prefix(key))
+    }
+
+    fn hides(&self, key: &[u8]) -> bool {
+        self.removed().any(|prefix| key.starts_with(prefix))
+    }
+
+    /// See [`Store::removes_prefix`]. Each removal slows the transaction's reads, so it takes only a few.
+    pub(crate) fn removes_prefix(&self, prefix: &[u8], records: u64) -> bool {
+        self.store.removes_prefix(prefix, records) && self.removed().nth(MOST_REMOVED_PREFIXES).is_none()
+    }
+
+    /// Removes all records with a prefix. The store must accept that.
+    pub(crate) fn remove_prefix(&mut self, prefix: &[u8]) {
+        let own: Vec<Vec<u8>> = self.edits_from(prefix, prefix).map(|(key, _)| key.to_vec()).collect();
+        own.into_iter().for_each(|key| self.remove(key));
+        self.remove([PREFIX_REMOVAL, prefix].concat());
+    }
+
+    /// Merges edits with a scan of the store, within the limit and without what a prefix removal hides.
+    fn merge<'o>(
+        &self,
+        (prefix, order): (&[u8], Ordering),
+        own: impl Iterator<Item = (&'o [u8], Option<&'o [u8]>)>,
+        visit: &mut Visit<'_>,
+        below: impl FnOnce(&mut Visit<'_>) -> Result<(), StoreError>,
+    ) -> Result<(), StoreError> {
+        let mut counted = |key: &[u8], value: &[u8]| {
+            self.spend();
+            if self.expect(1).is_ok() { visit(key, value) } else { ControlFlow::Break(()) }
+        };
+        merge_scan(own, order, &mut counted, |visit| match self.removed().next() {
+            None => below(visit),
+            Some(_) if self.hides(prefix) => Ok(()),
+            Some(_) => {
+                below(&mut |key, value| if self.hides(key) { ControlFlow::Continue(()) } else { visit(key, value) })
+            }
+        })?;
+        self.expect(0)
+    }
+
+    /// Takes a savepoint.
+    pub(crate) fn mark(&mut self) -> Mark {
+        let is_empty = self.edits.is_empty() && self.replaced.is_none();
+        Mark((!is_empty).then(|| self.replaced.get_or_insert_default().len()))
+    }
+
+    /// Rolls back to a savepoint.
+    pub(crate) fn go_back(&mut self, mark: &Mark) {
+        let Some(upto) = mark.0 else {
+            (self.edits, self.replaced) = (Edits::new(), None);
+            return;
+        };
+        for (key, edit) in self.replaced.iter_mut().flat_map(|replaced| replaced.drain(upto..).rev()) {
+            match edit {
+                Some(edit) => self.edits.insert(key, edit),
+                None => self.edits.remove(&key),
+            };
+        }
+    }
+
+    /// Returns whether any edit differs from its state at the savepoint.
+    pub(crate) fn has_changed_since(&self, mark: &Mark) -> bool {
+        let since = mark.0.map(|upto| self.replaced.iter().flat_map(move |replaced| &replaced[upto..]));
+        since.map_or(!self.edits.is_empty(), |mut since| since.any(|(key, edit)| self.edits.get(key) != edit.as_ref()))
+    }
+
+    fn edit(&mut self, key: Vec<u8>, edit: Option<Vec<u8>>) {
+        self.spend();
+        let key_bytes = key.len();
+        let size = |edit: &Option<Vec<u8>>| edit.as_ref().map_or(0, |record| key_bytes + record.len());
+        self.put_bytes += size(&edit);
+        match &mut self.replaced {
+            Some(replaced) => {
+                let before = self.edits.insert(key.clone(), edit);
+                replaced.push((key, before));
+            }
+            None => {
+                let freed = self.edits.insert(key, edit).as_ref().map_or(0, size);
+                self.put_bytes = self.put_bytes.saturating_sub(freed);
+            }
+        }
+    }
+
+    /// The size of the records that it has put and still holds, those kept for [`Txn::go_back`] included.
+    pub(crate) fn put_bytes(&self) -> usize {
+        self.put_bytes
+    }
+
+    pub(crate) fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, StoreError> {
+        let mut found = None;
+        self.read(key, &mut |record| found = record.map(<[u8]>::to_vec)).map(|()| found)
+    }
+
+    /// As [`Store::read`].
+    pub(crate) fn read(&self, key: &[u8], read: &mut dyn FnMut(Option<&[u8]>)) -> Result<(), StoreError> {
+        self.spend();
+        self.expect(1)?;
+        match self.edits.get(key) {
+            Some(edit) => read(edit.as_deref()),
+            None if self.hides(key) => read(None),
+            None => return self.store.read(key, read),
+        }
+        Ok(())
+    }
+
+    pub(crate) fn put(&mut self, key: Vec<u8>, value: Vec<u8>) {
+        self.edit(key, Some(value));
+    }
+
+    pub(crate) fn remove(&mut self, key: Vec<u8>) {
+        self.edit(key, None);
+    }
+
+    /// As [`Store::scan`], with the event's own edits merged in.
+    pub(crate) fn scan(&self, prefix: &[u8], from: &[u8], visit: &mut Visit<'_>) -> Result<(), StoreError> {
+        let own = self.edits_from(prefix, from);
+        self.merge((prefix, Ordering::Less), own, visit, |visit| self.store.scan(prefix, from, visit))
+    }
+
+    /// As [`Store::scan_uncached`], with the event's own edits merged in.
+    pub(crate) fn scan_uncached(&self, prefix: &[u8], visit: &mut Visit<'_>) -> Result<(), StoreError> {
+        let own = self.edits_from(prefix, prefix);
+        self.merge((prefix, Ordering::Less), own, visit, |visit| self.store.scan_uncached(prefix, visit))
+    }
+
+    fn edits_from<'t>(&'t self, prefix: &'t [u8], from: &[u8]) -> impl Iterator<Item = (&'t [u8], Option<&'t [u8]>)> {
+        let own = self.edits.range::<[u8], _>((Bound::Included(from.max(prefix)), Bound::Unbounded));
+        own.take_while(move |(key, _)| key.starts_with(prefix)).map(|(key, edit)| (key.as_slice(), edit.as_deref()))
+    }
+
+    /// As [`Store::scan_back`], with the event's own edits merged in.
+    pub(crate) fn scan_back(
+        &self,
+        prefix: &[u8],
+        before: Option<&[u8]>,
+        visit: &mut Visit<'_>,
+    ) -> Result<(), StoreError> {
+        let end = before.map_or_else(|| prefix_end(prefix), |before| Some(before.to_vec()));
+        let end = end.as_deref().map_or(Bound::Unbounded, Bound::Excluded);
+        let own = self.edits.range::<[u8], _>((Bound::Included(prefix), end)).rev();
+        let own = own.map(|(key, edit)| (key.as_slice(), edit.as_deref()));
+        self.merge((prefix, Ordering::Greater), own, visit, |visit| self.store.scan_back(prefix, before, visit))
+    }
+
+    pub(crate) fn into_edits(self) -> Edits {
+        self.edits
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::store::{Batch, BatchSeq, MemoryStore, Txn};
+    use std::ops::ControlFlow;
+
+    #[test]
+    fn what_was_done_since_a_mark_can_be_taken_back() {
+        let (store, key) = (MemoryStore::new(), |n: u8| vec![n]);
+        for edits in [super::Edits::new(), [(key(1), None), (key(2), Some(key(2)))].into()] {
+            let mut txn = Txn::new(&store, edits.clone());
+            let first = txn.mark();
+            assert!(!txn.has_changed_since(&first));
+            txn.put(key(2), key(3));
+            txn.remove(key(4));
+            let (then, second) = (txn.edits.clone(), txn.mark());
+            txn.put(key(1), key(5));
+            txn.put(key(1), key(6));
+            txn.remove(key(2));
+            assert!(txn.has_changed_since(&second));
+            txn.go_back(&second);
+            assert_eq!(
+                (&txn.edits, txn.has_changed_since(&second), txn.has_changed_since(&first)),
+                (&then, false, true)
+            );
+            txn.go_back(&first);
+            assert_eq!((txn.has_changed_since(&first), txn.into_edits()), (false, edits));
+        }
+    }
+
+    #[test]
+    fn a_scan_sees_the_edits_of_its_own_event_in_order() {
+        let mut store = MemoryStore::new();
+        let edits = ["pb", "pd", "q"].map(|key| (key.as_bytes().to_vec(), Some(b"old".to_vec())));
+        store.apply(&Batch { seq: BatchSeq(1), edits: edits.into() });
+        let mut txn = Txn::new(&store, super::Edits::new());
+        txn.put(b"pa".to_vec(), b"new".to_vec());
+        txn.put(b"pb".to_vec(), b"new".to_vec());
+        txn.remove(b"pd".to_vec());
+        txn.put(b"pe".to_vec(), b"new".to_vec());
+        let mut seen = Vec::new();
+        let mut visit = |key: &[u8], value: &[u8]| {
+            seen.push(format!("{}={}", String::from_utf8_lossy(key), String::from_utf8_lossy(value)));
+            ControlFlow::Continue(())
+        };
+        txn.scan(b"p", b"p", &mut visit).unwrap();
+        txn.scan_back(b"p", None, &mut visit).unwrap();
+        txn.scan_back(b"p", Some(b"pb"), &mut visit).unwrap();
+        assert_eq!(seen, ["pa=new", "pb=new", "pe=new", "pe=new", "pb=new", "pa=new", "pa=new"]);
+    }
+
+    #[test]
+    fn a_prefix_removal_hides_stored_and_earlier_records_but_not_later_ones() {
+        let mut store = MemoryStore::with_prefix_removal();
+        let edits = ["pa1", "pa2", "pb"].map(|key| (key.into(), Some(Vec::new()))).into();
+        store.apply(&Batch { seq: BatchSeq(1), edits });
+        let keys = |txn: &Txn<'_>, prefix: &[u8]| {
+            let mut keys = Vec::new();
+            let scanned = txn.scan(prefix, prefix, &mut |key, _| {
+                keys.push(String::from_utf8_lossy(key).into_owned());
+                ControlFlow::Continue(())
+            });
+            scanned.map(|()| keys).unwrap()
+        };
+        let mut txn = Txn::new(&store, super::Edits::new());
+        txn.put(b"pa3".to_vec(), Vec::new());
+        txn.remove_prefix(b"pa");
+        txn.put(b"pa2".to_vec(), Vec::new());
+        assert_eq!((txn.get(b"pa1"), keys(&txn, b"pa")), (Ok(None), vec!["pa2".to_owned()]));
+        assert_eq!(keys(&txn, b"p"), ["pa2", "pb"]);
+        let edits = txn.into_edits();
+        store.apply(&Batch { seq: BatchSeq(2), edits });
+        assert_eq!(keys(&Txn::new(&store, super::Edits::new()), b"p"), ["pa2", "pb"]);
+    }
+}
