@@ -46,6 +46,7 @@ const TRACKED_KEYS: RangeInclusive<u64> = 1..=100_000_000;
 const CLIENTS: RangeInclusive<u64> = 1..=1_000_000;
 const CLIENTS_BYTES: RangeInclusive<u64> = 0..=1 << 40;
 const BACKLOG_BYTES: RangeInclusive<u64> = 1024 * 1024..=1 << 40;
+const CACHE_BYTES: RangeInclusive<u64> = 0..=1 << 40;
 const STREAM_BYTES_PER_S: RangeInclusive<u64> = 64 * 1024..=1 << 40;
 const STREAM_LATENCY_MS: RangeInclusive<u64> = 1..=60_000;
 
@@ -243,6 +244,10 @@ pub struct ServeOptions {
     /// catches up.
     #[arg(long, default_value_t = 256 * 1024 * 1024, value_name = "BYTES", value_parser = clap::value_parser!(u64).range(BACKLOG_BYTES))]
     pub backlog_bytes: u64,
+    /// The memory for hot records, shared equally by the workers; 0 for 96 MiB per worker. Other records are read from
+    /// disk.
+    #[arg(long, default_value_t = 0, value_name = "BYTES", value_parser = clap::value_parser!(u64).range(CACHE_BYTES))]
+    pub cache_bytes: u64,
     /// The maximum rate at which this node sends partitions to bootstrapping nodes, in bytes per second.
     #[arg(long, default_value_t = 128 * 1024 * 1024, value_name = "BYTES", value_parser = clap::value_parser!(u64).range(STREAM_BYTES_PER_S))]
     pub stream_bytes_per_s: u64,
@@ -421,6 +426,8 @@ pub struct Config {
     pub clients_bytes: Setting,
     /// The maximum number of bytes waiting to be written to disk.
     pub backlog_bytes: Setting,
+    /// The memory for hot records; 0 for the default.
+    pub cache_bytes: Setting,
     /// The maximum rate of partition transfers.
     pub stream_bytes_per_s: Setting,
     /// The p99 command latency above which partition transfers are throttled.
@@ -457,6 +464,7 @@ impl Config {
             max_clients: setting("maxclients", options.maxclients, CLIENTS),
             clients_bytes: setting("maxmemory-clients", options.maxmemory_clients, CLIENTS_BYTES),
             backlog_bytes: setting("backlog-bytes", options.backlog_bytes, BACKLOG_BYTES),
+            cache_bytes: setting("cache-bytes", options.cache_bytes, CACHE_BYTES),
             stream_bytes_per_s: setting("stream-bytes-per-s", options.stream_bytes_per_s, STREAM_BYTES_PER_S),
             stream_latency_ms: setting("stream-latency-ms", options.stream_latency_ms, STREAM_LATENCY_MS),
         }
@@ -464,7 +472,7 @@ impl Config {
 
     /// Returns every numeric setting that `CONFIG SET` can change.
     pub fn all(&self) -> impl Iterator<Item = &Setting> {
-        self.settings().into_iter().chain([&self.command_bytes, &self.expiry_grace_ms])
+        self.settings().into_iter().chain([&self.command_bytes, &self.expiry_grace_ms, &self.cache_bytes])
     }
 
     /// The settings of release 0.1.0. The length is part of the type, so later ones are in [`Config::all`] only.

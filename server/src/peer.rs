@@ -10,16 +10,16 @@ pub(crate) mod handshake;
 pub(crate) mod lane;
 pub(crate) mod sequence;
 pub(crate) mod transit;
+mod turn;
 mod warnings;
 
-use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Mutex, PoisonError, RwLock};
 use std::time::Duration;
 
-use replica::{Callers, NodeId, REFUSED_MS, SILENCE_MS};
+use replica::{Callers, Message, NodeId, REFUSED_MS, SILENCE_MS};
 use socket2::{SockRef, TcpKeepalive};
 use tokio::net::TcpStream;
 use tokio::sync::Semaphore;
@@ -29,7 +29,7 @@ use crate::os::file_limit;
 use crate::peer::after_send::AfterSend;
 use crate::peer::fault::Faults;
 use crate::peer::frame::{FRAME_BYTES, encode};
-use crate::peer::lane::LaneSender;
+use crate::peer::lane::{LaneSender, Outgoing};
 use crate::peer::warnings::Complaints;
 
 pub use counters::Counters;
@@ -85,18 +85,6 @@ impl Link {
             Lane::Requests => &self.requests,
             Lane::Bulk => &self.bulk,
         }
-    }
-}
-
-/// Adapts a frame to a peer's capabilities: returns the frame, a substitute, or `None`.
-fn understood(frame: &PeerFrame, theirs: Capabilities) -> Option<Cow<'_, PeerFrame>> {
-    match frame {
-        PeerFrame::Core(message) => message.understood(theirs).map(|understood| match understood {
-            Cow::Borrowed(_) => Cow::Borrowed(frame),
-            Cow::Owned(other) => Cow::Owned(PeerFrame::Core(Box::new(other))),
-        }),
-        PeerFrame::Gossip(gossip) => gossip.is_understood(theirs).then_some(Cow::Borrowed(frame)),
-        _ => Some(Cow::Borrowed(frame)),
     }
 }
 
@@ -184,6 +172,15 @@ impl Peers {
         self.enqueue(to, frame, Duration::from_millis(faults.delay_ms.into()));
     }
 
+    /// Sends the messages of a worker's turn, except those that an injected fault drops.
+    pub(crate) fn send_turn(&self, to: NodeId, messages: &mut Vec<Message>) {
+        let faults = self.faults.read().unwrap_or_else(PoisonError::into_inner);
+        if !faults.separate(self.me, to) {
+            messages.retain(|_| !self.is_dropped(faults.drop_percent));
+            self.enqueue_messages(to, messages.iter(), Duration::from_millis(faults.delay_ms.into()));
+        }
+    }
+
     /// Runs `work` once the frames sent so far have left the process, as far as the peers accept them.
     pub(crate) fn after_sending(&self, work: impl FnOnce() + Send + 'static) {
         self.after_send.push(work);
@@ -201,19 +198,35 @@ impl Peers {
     }
 
     fn enqueue(&self, to: NodeId, frame: &PeerFrame, delay: Duration) {
+        if let PeerFrame::Core(message) = frame {
+            return self.enqueue_messages(to, std::iter::once(message.as_ref()), delay);
+        }
         let links = self.links.read().unwrap_or_else(PoisonError::into_inner);
         let Some(link) = links.get(&to) else { return };
         // Without a connection the peer's capabilities are unknown, and nothing is sent.
-        let Some(understood) = understood(frame, link.requests.capabilities()) else { return };
-        let bytes = encode(&*understood);
-        let len = bytes.len();
+        if !matches!(frame, PeerFrame::Gossip(gossip) if !gossip.is_understood(link.requests.capabilities())) {
+            let is_gossip = matches!(frame, PeerFrame::Gossip(_));
+            self.put(to, &link.requests, Outgoing { bytes: encode(frame), is_gossip, ..Outgoing::default() }, delay);
+        }
+    }
+
+    fn enqueue_messages<'m>(&self, to: NodeId, messages: impl ExactSizeIterator<Item = &'m Message>, delay: Duration) {
+        // A large message takes long to encode, so the links are not locked meanwhile.
+        let links = || self.links.read().unwrap_or_else(PoisonError::into_inner);
+        let Some(theirs) = links().get(&to).map(|link| link.requests.capabilities()) else { return };
+        turn::pack(messages, theirs, |lane, frame| {
+            if let Some(link) = links().get(&to) {
+                self.put(to, link.lane(lane), frame, delay);
+            }
+        });
+    }
+
+    fn put(&self, to: NodeId, lane: &LaneSender, frame: Outgoing, delay: Duration) {
+        let len = frame.bytes.len();
         if len > FRAME_BYTES {
             // The peer would close the link at every attempt.
-            return tracing::error!(
-                "a message of {len} bytes to {to} is over the limit of {FRAME_BYTES} and was not sent"
-            );
-        }
-        if !link.lane(Lane::of(frame, len)).send(frame, bytes, delay) {
+            tracing::error!("a message of {len} bytes to {to} is over the limit of {FRAME_BYTES} and was not sent");
+        } else if !lane.send(frame, delay) {
             self.counters.dropped_full();
         }
     }

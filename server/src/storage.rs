@@ -1,8 +1,9 @@
-//! Storage: the engines, group commit, and the node's identity on disk.
+//! Storage: the log and the engines, records in memory, group commit, and the node's identity on disk.
 
 pub(crate) mod compaction;
 pub mod disk;
 pub mod engine;
+pub(crate) mod generation;
 pub mod identity;
 pub mod node_file;
 pub(crate) mod scrub;

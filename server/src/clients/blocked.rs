@@ -110,7 +110,8 @@ impl WaitingClients {
     pub fn wake(&self, batch: &Batch) {
         if self.count() > 0 {
             self.with(|all| {
-                for key in batch.keys() {
+                let cleared = all.by_key.keys().map(Vec::as_slice);
+                for key in batch.keys().chain(batch.clears().then_some(cleared).into_iter().flatten()) {
                     let firsts = CellKind::COLLECTIONS.into_iter().filter_map(|kind| all.line(key, Some(kind)).next());
                     all.line(key, None).chain(firsts).for_each(|sleeper| sleeper.wake.notify_one());
                 }

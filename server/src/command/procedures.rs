@@ -21,7 +21,7 @@ use crate::command::map_reduce::{self, Job};
 use crate::command::spec::registry::reentry;
 use crate::keyspace::dump::Dump;
 use crate::node::Node;
-use crate::node::publish::publishing_on_commit;
+use crate::node::publish::{on_commit, publishing_on_commit};
 use crate::request::arguments::Arguments;
 use crate::request::call::{Call, Conditions, Plain};
 use crate::resp::Reply;
@@ -59,7 +59,7 @@ impl Procedures for Commands {
     fn call(&self, call: &[u8], keys: &mut Keys<'_, '_>) -> Result<Vec<u8>, Failure> {
         let node = self.node()?;
         let said = publishing_on_commit(&node, || reply_to(call, keys, &node))?;
-        self.notifications.tell_all(&keys.take_notes(), &node);
+        notify(keys, &node);
         Ok(said)
     }
 
@@ -75,13 +75,17 @@ impl Procedures for Commands {
         call.is_ok_and(|call: Call| call.may_be_repeated())
     }
 
+    fn may_become_job(&self, call: &[u8]) -> bool {
+        !Call::is_own(call)
+    }
+
     fn is_watched(&self) -> bool {
         self.notifications.are_wanted()
     }
 
     fn write(&self, key: &[u8], write: &Write, keys: &mut Keys<'_, '_>) -> Result<Written, Failure> {
         let written = events::around_write(key, write, keys)?;
-        self.notifications.tell_all(&keys.take_notes(), &*self.node()?);
+        notify(keys, &*self.node()?);
         Ok(written)
     }
 
@@ -96,6 +100,14 @@ impl Procedures for Commands {
 
     fn reduce(&self, job: &[u8], name: &[u8], one: ByteString, other: ByteString) -> Result<ByteString, Failure> {
         map_reduce::reduce(job, name, one, other, &self.node()?)
+    }
+}
+
+/// Publishes the keyspace notifications of a write.
+fn notify(keys: &mut Keys<'_, '_>, node: &Node) {
+    let notes = keys.take_notes();
+    if !notes.is_empty() {
+        on_commit(node, move |node| node.notifications.tell_all(&notes, node));
     }
 }
 

@@ -16,11 +16,16 @@ use crate::config::Setting;
 use crate::keyspace::quorums::Quorums;
 use crate::node::Node;
 use crate::request::arguments::Arguments;
+use crate::request::background::Background;
 use crate::request::call::{self, Call, encode_command};
 use crate::request::error::refusal;
 use crate::request::session::{LastWrite, Session};
 use crate::request::step::{Finish, Step};
 use crate::resp::Reply;
+
+/// The reply to a read with more cells, or a longer encoded reply, is built on another thread.
+const LARGE_CELLS: usize = 32_768;
+const LARGE_BYTES: usize = 1024 * 1024;
 
 pub(super) fn request(session: &Session, node: &Node, key: &[u8], operation: Operation) -> Request {
     request_with(session.quorums, node, key, operation)
@@ -281,13 +286,16 @@ pub(super) fn read(
     node: &Node,
     key: &[u8],
     read: Read,
-    reply: impl FnOnce(Found) -> Reply + 'static,
+    reply: impl FnOnce(Found) -> Reply + Send + 'static,
 ) -> Step {
     ask(request(session, node, key, Operation::Read(read)), node, reply)
 }
 
-fn ask(asked: Request, node: &Node, reply: impl FnOnce(Found) -> Reply + 'static) -> Step {
-    ask_then(asked, node, move |found, _| reply(found).into())
+fn ask(asked: Request, node: &Node, reply: impl FnOnce(Found) -> Reply + Send + 'static) -> Step {
+    ask_then(asked, node, move |found, _| match found.cells.len() > LARGE_CELLS || found.said.0.len() > LARGE_BYTES {
+        true => Background::step(move || reply(found)),
+        false => reply(found).into(),
+    })
 }
 
 /// Sends a read, and continues with its result.
@@ -326,7 +334,7 @@ pub(super) fn read_kind(
     key: &[u8],
     what: Read,
     kind: CellKind,
-    reply: impl FnOnce(Found) -> Reply + 'static,
+    reply: impl FnOnce(Found) -> Reply + Send + 'static,
 ) -> Step {
     let asked = of_values(request(session, node, key, Operation::Read(what)));
     ask(asked, node, move |found| match found.kind {

@@ -79,8 +79,8 @@ impl Slots {
     /// Returns whether these keys are in one slot.
     #[must_use]
     pub fn are_together<'k>(&self, keys: impl IntoIterator<Item = &'k [u8]>) -> bool {
-        let mut slots = keys.into_iter().map(|key| self.of(key));
-        let first = slots.next();
-        slots.all(|slot| Some(slot) == first)
+        let mut keys = keys.into_iter().peekable();
+        let first = keys.next().filter(|_| keys.peek().is_some()).map(|key| self.of(key));
+        keys.all(|key| Some(self.of(key)) == first)
     }
 }

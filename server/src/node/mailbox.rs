@@ -78,12 +78,12 @@ pub enum ToWorker {
     },
 }
 
-/// A message from another node.
+/// The messages of one frame from another node.
 pub struct FromPeer {
     pub(crate) from: NodeId,
-    pub(crate) message: Box<Message>,
-    /// Returns flow-control credit once the message is processed.
-    pub(crate) owed: CreditGuard,
+    pub(crate) messages: Vec<Message>,
+    /// Returns flow-control credit once all workers have processed the frame.
+    pub(crate) owed: Arc<CreditGuard>,
     /// The time at which it arrived.
     pub(crate) since: Instant,
     pub(crate) held_up: HeldUp,

@@ -18,10 +18,34 @@ pub(crate) struct Uncommitted {
 pub(crate) fn publishing_on_commit<T, E>(node: &Node, call: impl FnOnce() -> Result<T, E>) -> Result<T, E> {
     UNCOMMITTED.set(Some(Uncommitted::default()));
     let outcome = call();
-    for (topic, channel, payload) in UNCOMMITTED.take().filter(|_| outcome.is_ok()).unwrap_or_default().messages {
-        node.publish_everywhere(topic, &channel, &payload);
+    if let Some(uncommitted) = UNCOMMITTED.take().filter(|it| outcome.is_ok() && !it.messages.is_empty()) {
+        on_commit(node, move |node| {
+            for (topic, channel, payload) in uncommitted.messages {
+                node.publish_everywhere(topic, &channel, &payload);
+            }
+        });
     }
     outcome
+}
+
+/// An effect of a write outside its keys.
+pub(crate) type Effect = Box<dyn FnOnce(&Node) + Send>;
+
+/// Runs an effect of a successful write: at once, or, in a job, when the worker has committed its result.
+pub(crate) fn on_commit(node: &Node, effect: impl FnOnce(&Node) + Send + 'static) {
+    match DEFERRED.take() {
+        Some(mut effects) => {
+            effects.push(Box::new(effect));
+            DEFERRED.set(Some(effects));
+        }
+        None => effect(node),
+    }
+}
+
+/// Runs a job, and returns its effects instead of running them.
+pub(crate) fn deferring_effects<T>(job: impl FnOnce() -> T) -> (T, Vec<Effect>) {
+    DEFERRED.set(Some(Vec::new()));
+    (job(), DEFERRED.take().unwrap_or_default())
 }
 
 /// Publishes a client's message: at once, or when the running call commits. Gives the number of subscribers here.
@@ -41,4 +65,6 @@ pub(crate) fn publish(node: &Node, topic: Topic, channel: &[u8], payload: &[u8])
 thread_local! {
     /// Set while this worker executes a call.
     static UNCOMMITTED: RefCell<Option<Uncommitted>> = const { RefCell::new(None) };
+    /// Set while this thread runs a job.
+    static DEFERRED: RefCell<Option<Vec<Effect>>> = const { RefCell::new(None) };
 }

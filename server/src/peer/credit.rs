@@ -25,6 +25,11 @@ const REPORT_PARTS: usize = 8;
 /// The overhead of a frame: an allocation or two, and a slot in a worker's inbox.
 pub(super) const FRAME_COSTS_BYTES: usize = 256;
 
+/// Returns the size at which a frame is charged. Each further message has the overhead of a frame once it is decoded.
+pub(crate) fn charge(bytes: usize, messages: usize) -> usize {
+    bytes + messages.saturating_sub(1) * FRAME_COSTS_BYTES
+}
+
 impl Lane {
     /// The limit on bytes in flight. One frame of any size may always follow a small amount.
     pub(super) fn credit_bytes(self) -> usize {

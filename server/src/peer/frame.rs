@@ -31,7 +31,7 @@ pub(crate) const STRANGER_FRAME_BYTES: usize = 256 * 1024;
 /// great a length would swallow the following frames for minutes.
 const SLOWEST_BYTES_PER_S: usize = 128 * 1024;
 /// The initial buffer size, which fits most frames.
-const USUAL_BYTES: usize = 320;
+pub(super) const USUAL_BYTES: usize = 320;
 /// Length and checksum.
 const HEAD_BYTES: usize = 8;
 /// A heartbeat: an empty payload and its checksum.
@@ -50,14 +50,83 @@ pub enum PeerFrame {
     Faults(u64, Faults),
     /// Acknowledges [`PeerFrame::Faults`].
     FaultsSet(u64),
+    /// Messages for the replica core follow, to the end of the frame. It needs [`Capabilities::TURNS`](replica::Capabilities).
+    Turn,
+}
+
+/// The most messages in one frame.
+pub(super) const TURN_MESSAGES: usize = 256;
+/// A longer frame is decoded on another thread.
+const LARGE_BYTES: usize = 1024 * 1024;
+
+/// A decoded frame.
+pub(crate) enum Received {
+    /// Messages for the replica core.
+    Messages(Vec<Message>),
+    Other(PeerFrame),
+}
+
+fn decode(payload: &[u8]) -> std::io::Result<Received> {
+    Ok(match postcard::take_from_bytes(payload).map_err(undecoded)? {
+        (PeerFrame::Core(message), _) => Received::Messages(vec![*message]),
+        (PeerFrame::Turn, mut rest) => {
+            let mut messages = Vec::new();
+            while !rest.is_empty() {
+                if messages.len() == TURN_MESSAGES {
+                    return Err(invalid(format!("a frame has more than {TURN_MESSAGES} messages")));
+                }
+                let (message, after) = postcard::take_from_bytes(rest).map_err(undecoded)?;
+                messages.push(message);
+                rest = after;
+            }
+            Received::Messages(messages)
+        }
+        (other, _) => Received::Other(other),
+    })
+}
+
+/// Appends to a buffer in place.
+struct Append<'b>(&'b mut Vec<u8>);
+
+impl postcard::ser_flavors::Flavor for Append<'_> {
+    type Output = ();
+
+    fn try_push(&mut self, byte: u8) -> postcard::Result<()> {
+        self.0.push(byte);
+        Ok(())
+    }
+
+    fn try_extend(&mut self, bytes: &[u8]) -> postcard::Result<()> {
+        self.0.extend_from_slice(bytes);
+        Ok(())
+    }
+
+    fn finalize(self) -> postcard::Result<()> {
+        Ok(())
+    }
+}
+
+/// Starts a frame with its first value.
+pub(super) fn begin<T: Serialize>(value: &T, capacity_bytes: usize) -> Vec<u8> {
+    let mut out = Vec::with_capacity(capacity_bytes);
+    out.extend_from_slice(BEAT);
+    add(&mut out, value);
+    out
+}
+
+/// Adds a value to a frame.
+pub(super) fn add<T: Serialize>(frame: &mut Vec<u8>, value: &T) {
+    // Writing into memory fails only for types that no frame has.
+    let _ = postcard::serialize_with_flavor(value, Append(frame));
 }
 
 /// A frame, ready to be sent.
 pub(crate) fn encode<T: Serialize>(value: &T) -> Vec<u8> {
-    let mut head = Vec::with_capacity(USUAL_BYTES);
-    head.extend_from_slice(BEAT);
-    // Writing into memory fails only for types that no frame has.
-    let mut out = postcard::to_extend(value, head).unwrap_or_else(|_| BEAT.to_vec());
+    end(begin(value, USUAL_BYTES))
+}
+
+/// Fills in a frame's length and checksum.
+pub(super) fn end(mut out: Vec<u8>) -> Vec<u8> {
     let (head, payload) = out.split_at_mut(HEAD_BYTES);
     head[..4].copy_from_slice(&(payload.len() as u32).to_le_bytes());
     head[4..].copy_from_slice(&crc32fast::hash(payload).to_le_bytes());
@@ -92,15 +161,20 @@ pub(crate) async fn read_handshake<T: DeserializeOwned>(
 
 /// Reads the next frame that is not a heartbeat, and returns it with its size. The limit is evaluated when the frame
 /// arrives. Bytes after the value belong to a later version and are ignored.
-pub(crate) async fn read<T: DeserializeOwned>(
+pub(crate) async fn read(
     stream: &mut (impl AsyncRead + Unpin),
     sequence: &mut Sequence,
     limit_bytes: impl Fn() -> usize,
-) -> std::io::Result<(T, usize)> {
+) -> std::io::Result<(Received, usize)> {
     loop {
         let bytes = read_payload(stream, &limit_bytes, sequence).await?;
         if !bytes.is_empty() || !sequence.is_watched() {
-            return Ok((postcard::from_bytes(&bytes).map_err(undecoded)?, HEAD_BYTES + bytes.len()));
+            let size = HEAD_BYTES + bytes.len();
+            let frame = match size > LARGE_BYTES {
+                true => tokio::task::spawn_blocking(move || decode(&bytes)).await?,
+                false => decode(&bytes),
+            };
+            return Ok((frame?, size));
         }
     }
 }
@@ -159,14 +233,17 @@ pub(super) const HANDSHAKE_BYTES: usize = 4_096;
 
 #[cfg(test)]
 mod tests {
-    use super::{BEAT, FRAME_BYTES, PeerFrame, append, encode, read};
+    use super::{BEAT, FRAME_BYTES, PeerFrame, Received, append, encode, read};
     use crate::peer::sequence::Sequence;
     use quickcheck::quickcheck;
     use replica::{Capabilities, Gossip};
 
     fn decode_next(bytes: &[u8], sequence: &mut Sequence) -> std::io::Result<PeerFrame> {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build().unwrap();
-        runtime.block_on(read(&mut &bytes[..], sequence, || FRAME_BYTES)).map(|(frame, _)| frame)
+        runtime.block_on(read(&mut &bytes[..], sequence, || FRAME_BYTES)).map(|(frame, _)| match frame {
+            Received::Other(frame) => frame,
+            Received::Messages(_) => PeerFrame::Turn,
+        })
     }
 
     fn decode(bytes: &[u8]) -> std::io::Result<PeerFrame> {

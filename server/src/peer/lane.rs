@@ -15,7 +15,7 @@ use tokio::sync::mpsc::{Receiver, Sender, channel};
 use tokio::time::{Instant, MissedTickBehavior, interval_at, timeout_at};
 
 use crate::peer::counters::Counters;
-use crate::peer::credit::{FRAME_COSTS_BYTES, UnderWay};
+use crate::peer::credit::{FRAME_COSTS_BYTES, UnderWay, charge};
 use crate::peer::frame::{BEAT, PeerFrame, append};
 use crate::peer::sequence::Sequence;
 use crate::peer::{HEARTBEAT_TIME, MISSED_HEARTBEATS};
@@ -62,14 +62,25 @@ impl Lane {
     }
 }
 
+/// An encoded frame.
+#[derive(Default)]
+pub(super) struct Outgoing {
+    pub(super) bytes: Vec<u8>,
+    /// The number of messages for workers in it.
+    pub(super) messages: usize,
+    /// The shortest timeout of the requests among them.
+    pub(super) timeout_ms: Option<u64>,
+    pub(super) is_gossip: bool,
+}
+
 /// A frame that waits to be sent.
 struct Waiting {
     /// The earliest time to send it.
     due: Instant,
     /// The latest time to send it.
     until: Instant,
-    /// Whether it is for a worker, which may be behind.
-    costs_credit: bool,
+    /// The number of its messages for workers, which may be behind.
+    messages: usize,
     bytes: Vec<u8>,
 }
 
@@ -77,6 +88,11 @@ impl Waiting {
     /// Returns its size in the queue.
     fn size(&self) -> usize {
         self.bytes.len() + FRAME_COSTS_BYTES
+    }
+
+    /// Returns the credit that it costs.
+    fn charge(&self) -> usize {
+        charge(self.bytes.len(), self.messages)
     }
 }
 
@@ -99,25 +115,22 @@ impl LaneSender {
 
     /// Queues a frame to be sent after `delay`, and returns whether there was room. Without a connection it is dropped
     /// at once.
-    pub(super) fn send(&self, frame: &PeerFrame, bytes: Vec<u8>, delay: Duration) -> bool {
+    pub(super) fn send(&self, frame: Outgoing, delay: Duration) -> bool {
+        let Outgoing { bytes, messages, timeout_ms, is_gossip } = frame;
         let len = bytes.len() + FRAME_COSTS_BYTES;
         if !self.is_up.load(Ordering::Relaxed) {
             return true;
         }
         // Gossip is exempt from the byte limit: a silent node is considered down.
-        let is_gossip = matches!(frame, PeerFrame::Gossip(_));
         if !is_gossip && self.queued_bytes.load(Ordering::Relaxed) + len > QUEUE_BYTES {
             return false;
         }
         self.queued_bytes.fetch_add(len, Ordering::Relaxed);
         let due = Instant::now() + delay;
-        let (costs_credit, asked_for) = match frame {
-            // The caller waits a little longer than its stated timeout, to allow for the round trip.
-            PeerFrame::Core(message) => (true, message.timeout_ms().map(|ms| (ms / 4).max(2 * TICK_MS))),
-            _ => (false, None),
-        };
+        // The caller waits a little longer than its stated timeout, to allow for the round trip.
+        let asked_for = timeout_ms.map(|ms| (ms / 4).max(2 * TICK_MS));
         let patience = asked_for.map_or(self.lane.patience(), |ms| self.lane.patience().min(Duration::from_millis(ms)));
-        let is_in = self.queue.try_send(Waiting { due, until: due + patience, costs_credit, bytes }).is_ok();
+        let is_in = self.queue.try_send(Waiting { due, until: due + patience, messages, bytes }).is_ok();
         if !is_in {
             self.queued_bytes.fetch_sub(len, Ordering::Relaxed);
         }
@@ -221,7 +234,6 @@ impl LaneQueue {
                 }
             }
             while let Some(frame) = waiting.next(&under_way) {
-                let len = frame.bytes.len();
                 // Whatever becomes of it, it is out of the queue.
                 self.queued_bytes.fetch_sub(frame.size(), Ordering::Relaxed);
                 let now = Instant::now();
@@ -241,8 +253,8 @@ impl LaneQueue {
                     counters.dropped_late();
                     continue;
                 }
-                if frame.costs_credit {
-                    under_way.sent(len);
+                if frame.messages > 0 {
+                    under_way.sent(frame.charge());
                 }
                 append(&mut out, &frame.bytes, &mut sequence);
                 if out.len() > WRITE_BYTES {
@@ -267,13 +279,13 @@ struct PendingFrames {
 impl PendingFrames {
     fn add(&mut self, frames: impl Iterator<Item = Waiting>) {
         for frame in frames {
-            if frame.costs_credit { &mut self.for_workers } else { &mut self.others }.push_back(frame);
+            if frame.messages > 0 { &mut self.for_workers } else { &mut self.others }.push_back(frame);
         }
     }
 
     /// Returns the next frame that may be sent or has timed out, in arrival order as far as credit allows.
     fn next(&mut self, under_way: &UnderWay) -> Option<Waiting> {
-        let may_go = |frame: &&Waiting| under_way.has_room(frame.bytes.len()) || frame.until < Instant::now();
+        let may_go = |frame: &&Waiting| under_way.has_room(frame.charge()) || frame.until < Instant::now();
         let for_worker = self.for_workers.front().filter(may_go).map(|frame| frame.due);
         match (for_worker, self.others.front().map(|frame| frame.due)) {
             (Some(due), Some(other)) if other < due => self.others.pop_front(),

@@ -59,6 +59,11 @@ impl Call {
         Self::StoreAs(event.to_owned(), key.into(), Box::new(dump), Conditions::default())
     }
 
+    /// Returns whether an encoded call is a [`Call::Own`], without decoding it.
+    pub(crate) fn is_own(call: &[u8]) -> bool {
+        call.first() == Some(&5)
+    }
+
     /// Wraps the encoded call in a write.
     #[must_use]
     pub fn to_write(&self) -> Write {
@@ -119,6 +124,7 @@ mod tests {
         let words: Vec<ByteString> = ["SET", "", &"v".repeat(300)].map(ByteString::from).into();
         let arguments = Arguments::kept(&words);
         assert_eq!(encode_command(&arguments), Call::Command(words.clone()).encode());
+        assert!(Call::is_own(&Call::Own("x".into()).encode().0) && !Call::is_own(&encode_command(&arguments).0));
         assert_eq!(encode_command(&arguments.after(3)), Call::Command(Vec::new()).encode());
     }
 }

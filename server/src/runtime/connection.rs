@@ -291,6 +291,7 @@ impl Connection {
         // If its own replies woke it, it would run again before the other connections.
         self.outbox.waker.take();
         let began = Instant::now();
+        self.outbox.ended_at.set(Some(began));
         while self.session.now.saturating_duration_since(began) < TURN_TIME
             && !self.closing
             && self.outbox.has_room()
@@ -344,7 +345,7 @@ impl Connection {
         if arguments.is_empty() {
             return;
         }
-        let at = Instant::now();
+        let at = self.outbox.ended_at.take().unwrap_or_else(Instant::now);
         self.session.now = at;
         let mut begun = InFlight {
             outbox: Rc::clone(&self.outbox),

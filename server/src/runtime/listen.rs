@@ -1,7 +1,7 @@
 //! Incoming peer connections, which carry everything that other nodes send. A frame is used only after its checksum is
 //! verified, and only nodes of this cluster are accepted.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::io::ErrorKind;
 use std::net::SocketAddr;
 use std::rc::{Rc, Weak};
@@ -21,8 +21,10 @@ use crate::node::Node;
 use crate::node::faults::apply_faults;
 use crate::node::mailbox::{FromPeer, ToWorker, worker_of};
 use crate::os::file_limit;
-use crate::peer::credit::Credit;
-use crate::peer::frame::{FRAME_BYTES, PeerFrame, STRANGER_FRAME_BYTES, encode, invalid, read, read_handshake};
+use crate::peer::credit::{Credit, charge};
+use crate::peer::frame::{
+    FRAME_BYTES, PeerFrame, Received, STRANGER_FRAME_BYTES, encode, invalid, read, read_handshake,
+};
 use crate::peer::handshake::{FORM, Hello, MAGIC, Reply, Versions, Welcome, differences};
 use crate::peer::lane::Lane;
 use crate::peer::sequence::Sequence;
@@ -245,47 +247,54 @@ async fn listen_to(
             }
         }
         guest = guest.filter(|_| !is_member());
-        if guest.is_some() && !matches!(frame, PeerFrame::Gossip(_)) {
+        if guest.is_some() && !matches!(frame, Received::Other(PeerFrame::Gossip(_))) {
             node.peers.counters.strange();
             if !std::mem::replace(&mut is_told, true) {
                 let address = hello.peer_address;
                 tracing::warn!("node {from} at {address} is not a member of the cluster (yet): dropping its requests");
             }
-            if matches!(frame, PeerFrame::Core(_)) {
+            if let Received::Messages(messages) = frame {
                 // Return its credit.
-                drop(credit.owe(bytes));
+                drop(credit.owe(charge(bytes, messages.len())));
             }
             continue;
         }
         match frame {
-            PeerFrame::Faults(ticket, faults) => {
+            Received::Other(PeerFrame::Faults(ticket, faults)) => {
                 if node.options.faults {
                     apply_faults(node, faults);
                     node.peers.send_at_once(from, &PeerFrame::FaultsSet(ticket));
                 }
                 continue;
             }
-            PeerFrame::FaultsSet(ticket) => {
+            Received::Other(PeerFrame::FaultsSet(ticket)) => {
                 node.peers.with_faults_set(|set| {
                     set.entry(ticket).and_modify(|set| *set += 1);
                 });
                 continue;
             }
-            PeerFrame::Core(message) => {
-                let owed = credit.owe(bytes).ok_or_else(|| invalid("it exceeded its flow-control credit"))?;
+            Received::Messages(messages) => {
+                let owed = credit
+                    .owe(charge(bytes, messages.len()))
+                    .ok_or_else(|| invalid("it exceeded its flow-control credit"))?;
                 let mut held_up = sequence.transit().map(|transit| transit.held_up()).unwrap_or_default();
                 // Large frames are slow on a slow link, and the sender does not give up on a node for that.
                 held_up.is_given_up &= hello.lane == Lane::Requests;
                 if !cut {
-                    deliver(node, from, message, owed, held_up);
+                    deliver(node, from, messages, owed, held_up);
                 }
             }
             _ if cut => continue,
-            PeerFrame::Gossip(gossip) if !gossip.is_sound() => {
+            Received::Other(PeerFrame::Gossip(gossip)) if !gossip.is_sound() => {
                 return Err(invalid("its gossip names an impossible incarnation"));
             }
-            PeerFrame::Gossip(gossip) => node.with_cluster(|cluster, now, out| cluster.receive(from, gossip, now, out)),
-            PeerFrame::Publish(topic, channel, payload) => drop(node.pubsub.publish(topic, &channel, &payload)),
+            Received::Other(PeerFrame::Gossip(gossip)) => {
+                node.with_cluster(|cluster, now, out| cluster.receive(from, gossip, now, out))
+            }
+            Received::Other(PeerFrame::Publish(topic, channel, payload)) => {
+                node.pubsub.publish(topic, &channel, &payload);
+            }
+            Received::Other(PeerFrame::Core(_) | PeerFrame::Turn) => {}
         }
         if is_noted {
             node.with_cluster(|cluster, now, out| cluster.heard(from, now, out));
@@ -377,10 +386,20 @@ fn in_words(objection: Objection, hello: &Hello) -> String {
     }
 }
 
-/// Delivers a peer's message to the worker that serves its partition.
-pub(crate) fn deliver(node: &Node, from: NodeId, message: Box<Message>, owed: CreditGuard, held_up: HeldUp) {
-    let owner = worker_of(message.partition(), node.workers());
-    node.tell(owner, ToWorker::Peer(FromPeer { from, message, owed, since: std::time::Instant::now(), held_up }));
+/// Delivers a frame's messages to the workers that serve their partitions.
+fn deliver(node: &Node, from: NodeId, messages: Vec<Message>, owed: CreditGuard, held_up: HeldUp) {
+    let (owed, since) = (Arc::new(owed), std::time::Instant::now());
+    let tell = |worker: usize, messages: Vec<Message>| {
+        node.tell(worker, ToWorker::Peer(FromPeer { from, messages, owed: Arc::clone(&owed), since, held_up }));
+    };
+    if node.workers() == 1 {
+        return tell(0, messages);
+    }
+    let mut by_worker = BTreeMap::<usize, Vec<Message>>::new();
+    for message in messages {
+        by_worker.entry(worker_of(message.partition(), node.workers())).or_default().push(message);
+    }
+    by_worker.into_iter().for_each(|(worker, messages)| tell(worker, messages));
 }
 
 #[cfg(test)]

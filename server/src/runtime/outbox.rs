@@ -5,6 +5,7 @@ use std::collections::VecDeque;
 use std::future::poll_fn;
 use std::rc::Rc;
 use std::task::{Poll, Waker};
+use std::time::Instant;
 
 use tokio::task::AbortHandle;
 
@@ -39,6 +40,8 @@ pub struct Outbox {
     pub(super) waiting: RefCell<Option<AbortHandle>>,
     /// The next or latest command must run alone.
     pub(super) in_turn: Cell<bool>,
+    /// When the last command ended. The next of a pipeline starts then, which saves a reading of the clock.
+    pub(super) ended_at: Cell<Option<Instant>>,
 }
 
 impl Default for Outbox {
@@ -53,6 +56,7 @@ impl Default for Outbox {
             waker: Cell::default(),
             waiting: RefCell::default(),
             in_turn: Cell::default(),
+            ended_at: Cell::default(),
         }
     }
 }

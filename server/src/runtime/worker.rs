@@ -7,6 +7,7 @@
 mod bulk;
 pub(crate) mod event_loop;
 pub mod gather;
+mod jobs;
 mod settings;
 
 use std::cell::RefCell;
@@ -16,8 +17,8 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use replica::{
-    Action, Actor, Answer, Core, Event, Failure, Message, NodeId, Now, Operation, PARTITIONS, PartitionId, Request,
-    RequestId, Write,
+    Action, Actor, Answer, Batch, Core, Event, Failure, Message, NodeId, Now, Operation, PARTITIONS, PartitionId,
+    Request, RequestId, Write,
 };
 use tokio::sync::oneshot;
 
@@ -34,10 +35,14 @@ use crate::runtime::throttle::Throttle;
 use crate::runtime::worker::bulk::Bulk;
 use crate::runtime::worker::gather::Gather;
 use crate::runtime::worker::settings::settings;
+use crate::storage::disk::stack::PrefixRemovals;
 use crate::storage::disk::view::DiskView;
 
 /// The maximum number of messages that one turn takes from the inbox.
 const TURN_MESSAGES: usize = 512;
+
+/// A message with more changes or cells takes over 10 ms to encode.
+const LARGE_PARTS: usize = 32_768;
 
 /// Aborts the process if a worker panics, as application code may. Otherwise the worker's partitions would go unserved
 /// while peers consider the node healthy.
@@ -86,6 +91,10 @@ pub struct Worker {
     node: Arc<Node>,
     waiters: HashMap<RequestId, Waiter, foldhash::fast::FixedState>,
     next_id: u64,
+    /// The request that is being started without a waiter, and its answer if that came at once.
+    starting: (RequestId, Option<Answer>),
+    /// This turn's messages to other nodes.
+    outgoing: Vec<(NodeId, Vec<Message>)>,
     started: Instant,
     /// A recent reading of the wall clock, and when it was taken.
     wall: (Instant, Duration),
@@ -93,7 +102,7 @@ pub struct Worker {
     answered: VecDeque<(Rc<Gather>, usize, Answer)>,
     settling: bool,
     /// Credit for the peer messages of this turn, and for all that arrive while the disk is behind.
-    owed: Vec<CreditGuard>,
+    owed: Vec<Arc<CreditGuard>>,
     bulk: Bulk,
     /// Requests that wait for memory, in the order of their arrival.
     put_off: VecDeque<PutOff>,
@@ -126,6 +135,8 @@ impl Worker {
             node,
             waiters: HashMap::default(),
             next_id: 0,
+            starting: (RequestId(0), None),
+            outgoing: Vec::new(),
             started: Instant::now(),
             wall: (Instant::now(), clock::wall()),
             actions: Vec::new(),
@@ -146,7 +157,8 @@ impl Worker {
         let (noted, wall) = self.wall;
         let wall = wall + at.saturating_duration_since(noted);
         let mono = at.saturating_duration_since(self.started);
-        Now { mono_ms: mono.as_millis() as u64, wall_ms: wall.as_millis() as u64 }
+        let ms = |time: Duration| time.as_secs() * 1_000 + u64::from(time.subsec_millis());
+        Now { mono_ms: ms(mono), wall_ms: ms(wall) }
     }
 
     fn handle(&mut self, event: Event) {
@@ -157,16 +169,29 @@ impl Worker {
     fn handle_at(&mut self, now: Now, event: Event, writer: Option<u64>) {
         // Also needed in connection tasks, whose panics the runtime would catch.
         let _abort_on_panic = AbortOnPanic;
+        // A tracking client gets an invalidation for each key that a flush removes.
+        self.disk.removals = if self.node.tracking.count() > 0 { PrefixRemovals::Cells } else { PrefixRemovals::All };
+        self.core.handle(now, event, &self.disk, &mut self.actions);
+        self.act(writer);
+    }
+
+    /// Tells blocked and tracking clients of a batch.
+    fn announce(&self, batch: &Batch, writer: Option<u64>) {
+        self.node.waiting_clients.wake(batch);
+        self.node.tracking.note(batch, writer);
+    }
+
+    /// Performs the core's actions.
+    fn act(&mut self, writer: Option<u64>) {
         let mut actions = std::mem::take(&mut self.actions);
-        self.core.handle(now, event, &self.disk, &mut actions);
         for action in actions.drain(..) {
             match action {
                 Action::Write(batch) => {
-                    self.node.waiting_clients.wake(&batch);
-                    self.node.tracking.note(&batch, writer);
+                    self.announce(&batch, writer);
                     self.disk.stage(batch);
                 }
-                Action::Send(to, message) => self.node.peers.send(to, &PeerFrame::Core(Box::new(message))),
+                Action::Send(to, message) => self.send(to, message),
+                Action::Answer(id, answer) if id == self.starting.0 => self.starting.1 = Some(answer),
                 Action::Answer(id, answer) => self.answer(id, answer),
                 Action::Merged(report) => self.node.publish_merge(&report),
                 Action::Filled(partition, placement) => self.node.holdings.is_filled(partition, placement),
@@ -192,6 +217,27 @@ impl Worker {
             }
         }
         self.actions = actions;
+    }
+
+    /// Queues a message until the end of the turn. A large one is encoded on another thread.
+    fn send(&mut self, to: NodeId, message: Message) {
+        if message.parts() > LARGE_PARTS {
+            let node = Arc::clone(&self.node);
+            tokio::task::spawn_blocking(move || node.peers.send(to, &PeerFrame::Core(Box::new(message))));
+        } else if let Some((_, messages)) = self.outgoing.iter_mut().find(|(node, _)| *node == to) {
+            messages.push(message);
+        } else {
+            self.outgoing.push((to, vec![message]));
+        }
+    }
+
+    /// Sends this turn's messages.
+    fn send_turn(&mut self) {
+        for (to, messages) in self.outgoing.iter_mut().filter(|(_, messages)| !messages.is_empty()) {
+            self.node.peers.send_turn(*to, messages);
+            messages.clear();
+            messages.shrink_to(TURN_MESSAGES);
+        }
     }
 
     /// Routes an answer. Those for local connections are delivered later, when the worker is not borrowed.
@@ -241,23 +287,27 @@ impl Worker {
     }
 
     fn hear(&mut self, sent: FromPeer) {
-        let FromPeer { from, message, owed, since, held_up } = sent;
-        let is_request =
-            matches!(*message, Message::Forward(..) | Message::ForwardRead(..) | Message::ForwardWrite(..));
-        if is_request && self.must_put_off() {
-            self.put_off.push_back(PutOff::Forwarded(from, message, since, held_up));
-        } else {
-            self.handle_message(from, *message, since, held_up);
+        let (FromPeer { from, messages, owed, since, held_up }, mut at) = (sent, Instant::now());
+        for message in messages {
+            if !message.is_request() {
+                self.handle_at(self.now_at(at), Event::Peer(from, message), None);
+            } else if self.must_put_off() {
+                self.put_off.push_back(PutOff::Forwarded(from, Box::new(message), since, held_up));
+            } else {
+                // An earlier request may have taken long.
+                at = Instant::now();
+                self.handle_request(from, message, at, (since, held_up));
+            }
         }
         // Also for what is put off: the replies that free memory here travel on the same credit.
         self.owed.push(owed);
     }
 
-    fn handle_message(&mut self, from: NodeId, message: Message, since: Instant, held_up: HeldUp) {
+    fn handle_request(&mut self, from: NodeId, message: Message, at: Instant, (since, held_up): (Instant, HeldUp)) {
         // The caller may have given up by now.
-        match message.after((since.elapsed() + held_up.time).as_millis() as u64) {
+        match message.after((at.saturating_duration_since(since) + held_up.time).as_millis() as u64) {
             Some(message) if self.is_refused(from, &message, held_up) => {}
-            Some(message) => self.handle(Event::Peer(from, message)),
+            Some(message) => self.handle_at(self.now_at(at), Event::Peer(from, message), None),
             None => self.node.peers.counters.dropped_late(),
         }
     }
@@ -273,7 +323,9 @@ impl Worker {
         {
             match next {
                 PutOff::Local(request, waiter, client) => self.start(request, waiter, client),
-                PutOff::Forwarded(from, message, since, held_up) => self.handle_message(from, *message, since, held_up),
+                PutOff::Forwarded(from, message, since, held_up) => {
+                    self.handle_request(from, *message, Instant::now(), (since, held_up));
+                }
             }
         }
     }
@@ -305,10 +357,15 @@ impl Worker {
         if owner != self.index {
             return self.node.tell(owner, ToWorker::Ask { request, worker: self.index, id, client });
         }
+        self.submit(id, request, client, Instant::now());
+    }
+
+    /// Hands a client's request to the core.
+    fn submit(&mut self, id: RequestId, request: Request, client: Option<u64>, at: Instant) {
         // A client that clears everything gets an invalidation per key: it cannot know which keys existed.
         let names_keys = !matches!(request.operation, Operation::Write(Write::Clear));
         let writer = client.filter(|_| names_keys && self.node.tracking.count() > 0);
-        let now = self.now_at(Instant::now());
+        let now = self.now_at(at);
         if writer.is_some() {
             // Handle due work first: it would share the batch, and is not this client's.
             self.handle_at(now, Event::Due, None);
@@ -320,11 +377,42 @@ impl Worker {
 impl WorkerRef {
     /// Answers a read at once, if it needs no other node and this worker serves its partition.
     pub fn read_alone(&self, request: &Request, at: Instant) -> Option<Answer> {
+        self.read_now(request, at, false)
+    }
+
+    /// As [`WorkerRef::read_alone`]. If it is its client's only request in flight, it need not wait for a job.
+    fn read_now(&self, request: &Request, at: Instant, is_only: bool) -> Option<Answer> {
+        let read = if is_only { Core::read_ahead } else { Core::read_alone };
         let worker = self.0.borrow();
         let is_here = worker_of(request.partition, worker.node.workers()) == worker.index;
         // It must not overtake a write that was put off.
         let may_start = is_here && worker.put_off.is_empty();
-        may_start.then(|| worker.core.read_alone(worker.now_at(at), request, &worker.disk)).flatten()
+        may_start.then(|| read(&worker.core, worker.now_at(at), request, &worker.disk)).flatten()
+    }
+
+    /// Returns whether [`WorkerRef::start_now`] may take a request: it is this worker's, and nothing holds it up.
+    fn may_start_now(&self, request: &Request) -> bool {
+        let worker = self.0.borrow();
+        worker_of(request.partition, worker.node.workers()) == worker.index
+            && !worker.must_put_off()
+            && worker.is_busy().is_none()
+    }
+
+    /// Starts a request, and returns its answer if that is ready at once. Otherwise the caller must
+    /// [`await_answer`](WorkerRef::await_answer) the returned id.
+    fn start_now(&self, request: Request, client: u64, at: Instant) -> Result<Answer, RequestId> {
+        let worker = &mut *self.0.borrow_mut();
+        worker.next_id += 1;
+        let id = RequestId(worker.next_id);
+        worker.starting.0 = id;
+        worker.submit(id, request, Some(client), at);
+        worker.starting.0 = RequestId(0);
+        worker.starting.1.take().ok_or(id)
+    }
+
+    fn await_answer(&self, id: RequestId, gather: Rc<Gather>) {
+        self.0.borrow_mut().waiters.insert(id, Waiter::Here(gather, 0));
+        self.1.holds(self.0.borrow().node.scales.bytes());
     }
 
     /// Sends a request to the replicas. The answer goes to `gather`, at index `place`.
@@ -380,6 +468,7 @@ impl WorkerRef {
         self.settle();
         {
             let worker = &mut *self.0.borrow_mut();
+            worker.send_turn();
             if let Some(piece) = worker.disk.next_piece() {
                 worker.node.peers.after_sending(move || piece.submit());
             }
@@ -390,5 +479,6 @@ impl WorkerRef {
             }
         }
         self.set_timer();
+        self.start_jobs();
     }
 }

@@ -17,6 +17,7 @@ use crate::config::{ServeOptions, WhenDamaged};
 use crate::error::Error;
 use crate::node::Node;
 use crate::storage::disk::Disk;
+use crate::storage::engine::logged::Logged;
 use crate::storage::engine::{self, EVERYTHING, Engine, EngineError, EngineKind, Loss, Mended, Sync, Wanted};
 use crate::storage::identity::{self, DECISIONS, IDENTITY, Identity, MEMBERS};
 use crate::storage::node_file::{NodeFile, NodeMetadata};
@@ -30,6 +31,8 @@ pub(crate) struct Opened {
     pub(crate) members: Option<Members>,
     pub(crate) decisions: Decisions,
     pub(crate) records: Arc<dyn Engine>,
+    /// The same records, unless they are in memory.
+    pub(crate) log: Option<Arc<Logged>>,
     /// `None` for an in-memory node.
     pub(crate) node_file: Option<NodeFile>,
     /// Whether some partitions must be bootstrapped from other nodes after damage.
@@ -42,7 +45,15 @@ pub(crate) fn open(options: &ServeOptions) -> Result<Opened, Error> {
     if options.is_in_memory() {
         let records = engine::open(EngineKind::Memory, &options.data)?;
         let (identity, decisions) = (Identity::fresh().next(), Decisions::default());
-        return Ok(Opened { identity, members: None, decisions, records, node_file: None, is_refilled: false });
+        return Ok(Opened {
+            identity,
+            members: None,
+            decisions,
+            records,
+            log: None,
+            node_file: None,
+            is_refilled: false,
+        });
     }
     let (plate, unreadable) = match NodeFile::read(&options.data) {
         Ok(plate) => (plate, None),
@@ -55,12 +66,14 @@ pub(crate) fn open(options: &ServeOptions) -> Result<Opened, Error> {
     let opened = if has_served && !engine::is_there(options.engine, &options.data) {
         Err(gone())
     } else {
-        engine::open(options.engine, &options.data).and_then(|records| {
+        engine::open_on_disk(options.engine, &options.data).and_then(|records| {
             let own = own_records(records.as_ref()).map_err(|why| Error::of_records(&options.data, why))?;
             if own.0.is_none() && has_served {
                 return Err(gone());
             }
-            match first_unreadable(&records).map_err(|why| Error::of_records(&options.data, why))? {
+            match first_unreadable(&(Arc::clone(&records) as Arc<dyn Engine>))
+                .map_err(|why| Error::of_records(&options.data, why))?
+            {
                 Some((_, why)) => Err(Error::DamagedData { path: options.data.clone(), why: why.to_string() }),
                 None => Ok((records, own)),
             }
@@ -114,7 +127,7 @@ fn first_unreadable(records: &Arc<dyn Engine>) -> Result<Option<(PartitionId, re
 
 fn begin(
     options: &ServeOptions,
-    records: Arc<dyn Engine>,
+    records: Arc<Logged>,
     (kept, members, decisions): Own,
     plate: Option<&NodeMetadata>,
 ) -> Result<Opened, Error> {
@@ -135,7 +148,8 @@ fn begin(
     let encoded = identity::encode(&identity);
     let mut edits = std::iter::once((IDENTITY, Some(encoded.as_slice())));
     records.write(&mut edits, Sync::Disk).map_err(|why| Error::of_records(&options.data, why))?;
-    Ok(Opened { identity, members, decisions, records, node_file: Some(node_file), is_refilled })
+    let log = Some(Arc::clone(&records));
+    Ok(Opened { identity, members, decisions, records, log, node_file: Some(node_file), is_refilled })
 }
 
 fn recover(options: &ServeOptions, path: &Path, why: &str, plate: NodeMetadata) -> Result<Opened, Error> {
@@ -169,10 +183,11 @@ fn recover(options: &ServeOptions, path: &Path, why: &str, plate: NodeMetadata) 
             }
         })?;
     say(&mended, identity, is_any_kept, is_refilled);
-    let records = engine::open(options.engine, &options.data)?;
+    let records = engine::open_on_disk(options.engine, &options.data)?;
     let node_file = NodeFile::write(&options.data, NodeMetadata { identity, members: members.clone() })?;
     let (.., decisions) = own_records(records.as_ref()).map_err(|why| Error::of_records(&options.data, why))?;
-    Ok(Opened { identity, members, decisions, records, node_file: Some(node_file), is_refilled })
+    let log = Some(Arc::clone(&records));
+    Ok(Opened { identity, members, decisions, records, log, node_file: Some(node_file), is_refilled })
 }
 
 fn say(mended: &Mended, identity: Identity, is_any_kept: bool, is_refilled: bool) {

@@ -275,7 +275,8 @@ struct Opened {
 
 /// Opens the disk, or its in-memory substitute, with the new incarnation saved.
 fn open(options: &ServeOptions, inboxes: &[UnboundedSender<ToWorker>]) -> Result<Opened, Error> {
-    let recovery::Opened { identity, members, decisions, records, node_file, is_refilled } = recovery::open(options)?;
+    let recovery::Opened { identity, members, decisions, records, log, node_file, is_refilled } =
+        recovery::open(options)?;
     // Needed only when joining.
     let has_keys = options.join.is_some()
         && disk::has_keys(records.as_ref()).map_err(|why| Error::of_records(&options.data, why))?;
@@ -287,7 +288,7 @@ fn open(options: &ServeOptions, inboxes: &[UnboundedSender<ToWorker>]) -> Result
     });
     // An in-memory node has no disk to wait for.
     let durability = if options.is_in_memory() { Durability::None } else { options.durability };
-    let disk = Disk::start(records, durability, on_progress)?;
+    let disk = Disk::start_with(records, log, durability, on_progress)?;
     Ok(Opened { identity, members, decisions, disk, has_keys, node_file, is_refilled })
 }
 

@@ -1,32 +1,36 @@
-//! A node's disk, or its in-memory substitute: the handle to one [`Engine`] and to the thread that writes it.
+//! A node's disk, or its in-memory substitute: the handle to its records and to the threads that write them.
 //!
-//! The thread (`writer`) combines everything that arrived while it was busy into one batch and one sync (group commit).
-//! Each worker reads through a [`DiskView`], which shows its own writes at once, layered above the database until they
-//! are in it. Write-through caches of small records and of scanned ranges save most database reads.
+//! Each worker reads and writes hot records in memory, through a [`DiskView`]. The disk thread (`writer`) logs everything
+//! that arrived while it was busy as one batch with one sync (group commit). The checkpoint thread (`checkpointer`)
+//! copies the workers' frozen generations into the engine. An engine without a log gets each batch written through.
 
+mod checkpointer;
 mod range_cache;
+pub(crate) mod stack;
 pub(crate) mod view;
 mod writer;
 
-use std::collections::BTreeMap;
 use std::ops::Bound;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::mpsc::{Sender, channel};
 
 use clap::ValueEnum;
 use replica::BatchSeq;
 
 use crate::error::Error;
+use crate::storage::disk::checkpointer::Checkpointer;
 use crate::storage::disk::writer::Writer;
+use crate::storage::engine::log::format::Frame;
+use crate::storage::engine::logged::Logged;
 use crate::storage::engine::{Engine, EngineError, Pace};
+use crate::storage::generation::Generation;
 use crate::telemetry::latency::Histogram;
 
 pub use view::{DiskView, Piece};
 
 /// The exit code when the disk fails: `EX_IOERR` of sysexits.h.
 const EXIT_DISK: i32 = 74;
-
-type Edits = BTreeMap<Vec<u8>, Option<Vec<u8>>>;
 
 /// The point at which a write is acknowledged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -42,17 +46,26 @@ pub enum Durability {
 /// A progress report from the disk thread to a worker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Progress {
-    /// Everything up to this batch can be read from the database.
+    /// Everything up to this batch is written, but not synced.
     Readable(BatchSeq),
-    /// Everything up to this batch is readable, and as durable as configured.
+    /// Everything up to this batch is written, and as durable as configured.
     Flushed(BatchSeq),
 }
 
 /// The disk thread's callback, given a worker's index and its progress.
 pub type OnProgress = Box<dyn Fn(usize, Progress) + Send>;
 
+/// A generation that no longer changes.
+#[derive(Default)]
+struct Frozen {
+    generation: Generation,
+    /// Whether the engine has its edits.
+    is_stored: AtomicBool,
+}
+
 enum Job {
-    Batch { worker: usize, seq: BatchSeq, edits: Arc<Edits>, size_bytes: usize },
+    Batch { worker: usize, seq: BatchSeq, frame: Frame },
+    Checkpoint { worker: usize, frozen: Arc<Frozen> },
     Record { key: Vec<u8>, value: Vec<u8>, done: Option<Sender<()>> },
 }
 
@@ -61,6 +74,8 @@ enum Job {
 pub struct Disk {
     records: Arc<dyn Engine>,
     jobs: Sender<Job>,
+    /// How often the workers were asked to freeze their generations; `None` if batches are written through.
+    checkpoint_requests: Option<Arc<AtomicU64>>,
     /// The latency of synced batches and of separate syncs.
     pub syncs: Arc<Histogram>,
 }
@@ -76,25 +91,29 @@ pub(crate) fn has_keys(records: &dyn Engine) -> Result<bool, EngineError> {
 }
 
 impl Disk {
-    /// Starts the thread that writes.
+    /// Starts the thread that writes each batch through to the engine.
     ///
     /// # Errors
     /// [`Error::Thread`] if the thread cannot be started.
     pub fn start(records: Arc<dyn Engine>, durability: Durability, on_progress: OnProgress) -> Result<Self, Error> {
-        let (jobs, queue) = channel();
-        let (syncs, unsynced) = (Arc::<Histogram>::default(), BTreeMap::new());
-        let timed = Arc::clone(&syncs);
-        let writer = Writer {
-            records: Arc::clone(&records),
-            durability,
-            on_progress,
-            unsynced,
-            has_unsynced_records: false,
-            syncs: timed,
-        };
+        Self::start_with(records, None, durability, on_progress)
+    }
+
+    /// As [`Disk::start`]. With `log`, which must be the same records, batches are only logged until a checkpoint.
+    pub(crate) fn start_with(
+        records: Arc<dyn Engine>,
+        log: Option<Arc<Logged>>,
+        durability: Durability,
+        on_progress: OnProgress,
+    ) -> Result<Self, Error> {
+        let ((jobs, queue), checkpoint_requests) = (channel(), log.is_some().then(Arc::<AtomicU64>::default));
+        let checkpointer =
+            log.zip(checkpoint_requests.clone()).map(|(log, it)| Checkpointer::start(log, it)).transpose();
+        let writer = Writer::new(Arc::clone(&records), checkpointer.map_err(Error::Thread)?, durability, on_progress);
+        let syncs = Arc::clone(&writer.syncs);
         let spawned = std::thread::Builder::new().name("disk".to_owned()).spawn(move || writer.run(&queue));
         spawned.map_err(Error::Thread)?;
-        Ok(Self { records, jobs, syncs })
+        Ok(Self { records, jobs, checkpoint_requests, syncs })
     }
 
     /// Writes one record of the node's own, without waiting.

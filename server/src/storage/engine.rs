@@ -5,16 +5,19 @@
 //! [`Sync::Disk`] survives a power loss. Damage is reported as [`EngineError::Damaged`], never as a wrong value or a
 //! missing record.
 //!
-//! No disk engine keeps the last guarantee by itself, so `Checked` wraps each one. Every record has a checksum of its
-//! key and value (`envelope`), every batch stores its number (`batch_number`), and a file beside the engine's own holds
-//! the highest number (`high_water`). The next open thus detects a lost journal tail. It also checks what each engine
-//! does not: fjall's journals and manifests, and every page of redb.
+//! No disk engine keeps the last guarantee by itself. Batches go to a write-ahead log (`log`), and the engine holds
+//! checkpoints of them (`logged`). Every record has a checksum (`envelope`), every batch a number, and a file holds the
+//! highest number (`high_water`), so the next open detects a lost tail. It also checks what each engine does not: fjall's
+//! manifests, and every page of redb.
 
 mod batch_number;
 mod checked;
+pub(crate) mod checkpoint;
 mod envelope;
 mod fjall;
 mod high_water;
+pub(crate) mod log;
+pub(crate) mod logged;
 mod long_keys;
 mod memory;
 mod redb;
@@ -33,7 +36,8 @@ use replica::StoreError;
 use crate::error::Error;
 use crate::storage::engine::checked::Checked;
 use crate::storage::engine::high_water::HighWater;
-use crate::storage::engine::long_keys::LongKeys;
+use crate::storage::engine::logged::Logged;
+use crate::storage::generation::{Direction, Generation, Span};
 
 pub use repair::{Complete, Mended, Wanted, mend};
 pub use salvage::Loss;
@@ -44,8 +48,7 @@ pub enum EngineKind {
     /// A log-structured merge tree: fast writes.
     #[default]
     Fjall,
-    /// A copy-on-write B+ tree in one file, fully read at every start. Syncs every second even with `--durability
-    /// none`.
+    /// A copy-on-write B+ tree in one file, fully read at every start.
     Redb,
     /// Memory only: the node's data is lost when it stops.
     Memory,
@@ -197,7 +200,7 @@ pub trait Engine: Send + std::marker::Sync {
     /// Returns whether it needs periodic syncs in every mode, because unsynced writes are lost with the process.
     fn wants_syncs(&self) -> bool;
 
-    /// Returns a lower bound, which only grows, for the next batch's journal sequence number; 0 without a journal.
+    /// Returns a lower bound, which only grows, for the next batch's sequence number; 0 if the engine has none.
     fn next_place(&self) -> u64 {
         0
     }
@@ -229,7 +232,7 @@ pub trait Engine: Send + std::marker::Sync {
         Ok(())
     }
 
-    /// Moves the records in memory to tables, and deletes the tables that were replaced before the last two batches.
+    /// Checkpoints the batches that were written, so that the next open need not replay them.
     ///
     /// # Errors
     /// As [`Engine::write`].
@@ -249,7 +252,15 @@ pub trait Engine: Send + std::marker::Sync {
 /// [`Error::DamagedData`] if the records are unreadable or incomplete; [`Error::OtherEngine`] or
 /// [`Error::OtherVersion`] if another engine or release created them.
 pub fn open(kind: EngineKind, directory: &Path) -> Result<Arc<dyn Engine>, Error> {
-    let Some(path) = kind.path(directory) else { return Ok(Arc::new(memory::Memory::default())) };
+    Ok(match kind {
+        EngineKind::Memory => Arc::new(memory::Memory::default()),
+        _ => open_on_disk(kind, directory)?,
+    })
+}
+
+/// As [`open`], for an engine that has files.
+pub(crate) fn open_on_disk(kind: EngineKind, directory: &Path) -> Result<Arc<Logged>, Error> {
+    let path = kind.path(directory).unwrap_or_default();
     if let Some(other) = ON_DISK.into_iter().find(|other| *other != kind && other.has_records(directory)) {
         return Err(Error::OtherEngine { path: directory.to_owned(), engine: other.name() });
     }
@@ -259,8 +270,7 @@ pub fn open(kind: EngineKind, directory: &Path) -> Result<Arc<dyn Engine>, Error
         make(kind, directory, &path)?;
     }
     let ledger = HighWater::open(&path)?;
-    let opened = open_checked(kind, &path, ledger);
-    opened.map(|engine| LongKeys::over(Arc::new(engine))).map_err(|error| Error::of_records(&path, error))
+    open_logged(kind, &path, ledger).map(Arc::new).map_err(|error| Error::of_records(&path, error))
 }
 
 /// Creates empty records under a temporary name and renames them, so that a crash leaves no partial store.
@@ -269,9 +279,7 @@ fn make(kind: EngineKind, directory: &Path, path: &Path) -> Result<(), Error> {
     let io_failed = |why| Error::Directory(path.to_owned(), why);
     unreadable::remove(&draft).map_err(io_failed)?;
     let ledger = HighWater::create(&draft)?;
-    open_raw(kind, &draft)
-        .and_then(|engine| Checked::open(engine, ledger, &draft))
-        .map_err(|error| Error::of_records(path, error))?;
+    open_logged(kind, &draft, ledger).map_err(|error| Error::of_records(path, error))?;
     std::fs::rename(&draft, path).and_then(|()| std::fs::File::open(directory)?.sync_all()).map_err(io_failed)
 }
 
@@ -302,33 +310,64 @@ pub(crate) fn set_filled(kind: EngineKind, directory: &Path) -> Result<(), Error
     }
 }
 
-fn open_checked(kind: EngineKind, path: &Path, ledger: HighWater) -> Result<Checked, EngineError> {
-    let entry = ledger.entry();
-    if kind == EngineKind::Fjall {
+fn open_logged(kind: EngineKind, path: &Path, ledger: HighWater) -> Result<Logged, EngineError> {
+    let ledger = Arc::new(ledger);
+    if !ledger.entry().has_log {
+        migrate(kind, path, &ledger)?;
+    }
+    let (engine, _) = open_checked(kind, path, &ledger)?;
+    Logged::open(engine, ledger, path)
+}
+
+/// Gives a store of the first release a log. Everything in fjall's journal goes into a table before the ledger says so,
+/// and the journal is removed only afterwards, so an interrupted migration is simply repeated.
+fn migrate(kind: EngineKind, path: &Path, ledger: &Arc<HighWater>) -> Result<(), EngineError> {
+    let (engine, groups) = open_checked(kind, path, ledger)?;
+    let (last, owed) = (engine.note().number, ledger.entry().owed_by(&engine));
+    if last < owed {
+        return Err(EngineError::Damaged(format!("the last stored batch is {last}, but batch {owed} was written")));
+    }
+    engine.write(&mut groups.edits(), Sync::Disk)?;
+    Ok(ledger.begin(last)?)
+}
+
+/// Verifies and opens an engine. For a store without a log, it also returns the changes that its migration needs.
+fn open_checked(kind: EngineKind, path: &Path, ledger: &Arc<HighWater>) -> Result<(Checked, Generation), EngineError> {
+    let (entry, mut groups) = (ledger.entry(), Generation::default());
+    let raw: Box<dyn Engine> = if kind == EngineKind::Fjall {
         fjall::check(path, &entry)?;
-    }
-    if kind == EngineKind::Redb && entry.written > 0 && !redb::file(path).exists() {
+        let opened = fjall::Fjall::open(path)?;
+        if !entry.has_log {
+            groups = opened.unpack_groups(&mut Err)?;
+        }
+        Box::new(opened)
+    } else if entry.written > 0 && !redb::file(path).exists() {
         return Err(gone());
-    }
-    let engine = Checked::open(open_raw(kind, path)?, ledger, path)?;
+    } else {
+        Box::new(redb::Redb::open(path)?)
+    };
+    let engine = Checked::open(raw, Arc::clone(ledger), path)?;
     if entry.is_suspect {
         tracing::warn!("a damaged record was found when {} was last in use: verifying all records", path.display());
         engine.read_all()?;
     }
-    Ok(engine)
+    Ok((engine, groups))
+}
+
+/// Scans a span of an engine's keys.
+pub(crate) fn scan_span(
+    engine: &dyn Engine,
+    (from, end): Span<'_>,
+    direction: Direction,
+    visit: &mut VisitRecord<'_>,
+) -> Result<(), EngineError> {
+    let from = if from.is_empty() { Bound::Unbounded } else { Bound::Included(from) };
+    let range = (from, end.map_or(Bound::Unbounded, Bound::Excluded));
+    if direction == Direction::Ascending { engine.scan(range, visit) } else { engine.scan_back(range, visit) }
 }
 
 fn gone() -> EngineError {
     EngineError::Damaged("the records are gone".to_owned())
-}
-
-/// Opens the engine without the checking wrappers.
-fn open_raw(kind: EngineKind, path: &Path) -> Result<Box<dyn Engine>, EngineError> {
-    Ok(match kind {
-        EngineKind::Fjall => Box::new(fjall::Fjall::open(path)?),
-        EngineKind::Redb => Box::new(redb::Redb::open(path)?),
-        EngineKind::Memory => Box::new(memory::Memory::default()),
-    })
 }
 
 /// Probes whether the disk is full, because engines do not always report the cause of a failure.

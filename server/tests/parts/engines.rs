@@ -34,6 +34,9 @@ fn batches_read_back_as_a_map_would_also_after_opening_again() {
                 let batch: Batch = batch.iter().map(|(at, edit)| (key(*at), edit.as_ref().map(value))).collect();
                 write(engine.as_ref(), &batch, if n % 3 == 0 { Sync::Disk } else { Sync::Later });
                 apply(&mut model, &batch);
+                if n % 4 == 1 {
+                    engine.flush().unwrap();
+                }
             }
             let within: Records =
                 model.range::<[u8], _>(range).map(|(key, value)| (key.clone(), value.clone())).collect();
@@ -204,7 +207,7 @@ fn a_torn_tail_leaves_a_whole_number_of_batches_or_an_error() {
     }
 }
 
-/// Copies a folder; the journal loses so many bytes at its end.
+/// Copies a folder; the log loses so many bytes at its end.
 fn copy_cutting(from: &Path, to: &Path, cut: u64) -> std::io::Result<()> {
     let (mut journal, mut folders) = (None, vec![from.to_owned()]);
     while let Some(folder) = folders.pop() {
@@ -218,7 +221,7 @@ fn copy_cutting(from: &Path, to: &Path, cut: u64) -> std::io::Result<()> {
             } else {
                 let target = target.join(name);
                 std::fs::copy(&path, &target)?;
-                let is_journal = target.extension().is_some_and(|end| end == "jnl" || end == "redb");
+                let is_journal = target.extension().is_some_and(|end| end == "log");
                 journal = journal.max(Some(target).filter(|_| is_journal));
             }
         }
@@ -228,7 +231,7 @@ fn copy_cutting(from: &Path, to: &Path, cut: u64) -> std::io::Result<()> {
     journal.set_len(journal.metadata()?.len().saturating_sub(cut))
 }
 
-/// So much is written that fjall begins new journals and removes old ones, and redb uses its pages again.
+/// So much is written that checkpoints start and delete segments of the log, and redb uses its pages again.
 #[test]
 fn a_scrub_takes_nothing_for_damage_that_is_written_meanwhile() {
     for kind in ON_DISK {

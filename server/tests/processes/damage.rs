@@ -15,29 +15,17 @@ use crate::support::{Process, dotted, refused, said, three_nodes};
 
 /// The file that holds the records that were written last.
 fn records_file(data: &Path, engine: &str) -> PathBuf {
-    match engine {
-        "redb" => data.join("records.redb/data.redb"),
-        _ => {
-            let files = fs::read_dir(data.join("records")).unwrap().map(|entry| entry.unwrap().path());
-            files.filter(|path| path.extension().is_some_and(|ending| ending == "jnl")).max().expect("a journal")
-        }
-    }
+    records_file_in(&data.join(if engine == "redb" { "records.redb" } else { "records" }))
 }
 
-/// Changes a bit of each of these words: where it stands last in a journal; in a file of pages, some of them free,
-/// everywhere.
+/// Changes a bit of each of these words, where it stands last in the log.
 fn damage(file: &Path, words: &[&str]) -> Vec<u8> {
     let mut bytes = fs::read(file).unwrap();
-    let is_journal = file.extension().is_some_and(|ending| ending == "jnl");
     for word in words {
-        let found = (0..bytes.len() - word.len()).rev().filter(|at| bytes[*at..].starts_with(word.as_bytes()));
-        let found: Vec<usize> = found.take(if is_journal { 1 } else { usize::MAX }).collect();
-        assert!(!found.is_empty(), "{word} is there");
-        for at in found {
-            bytes[at] ^= 0x10;
-            // In place: its node may be running.
-            fs::File::options().write(true).open(file).unwrap().write_all_at(&bytes[at..=at], at as u64).unwrap();
-        }
+        let at = bytes.windows(word.len()).rposition(|window| window == word.as_bytes()).expect(word);
+        bytes[at] ^= 0x10;
+        // In place: its node may be running.
+        fs::File::options().write(true).open(file).unwrap().write_all_at(&bytes[at..=at], at as u64).unwrap();
     }
     bytes
 }
@@ -164,7 +152,7 @@ fn nodes_that_are_all_damaged_at_once_do_not_begin_with_nothing() {
 
 fn records_file_in(aside: &Path) -> PathBuf {
     let files = fs::read_dir(aside).unwrap().map(|entry| entry.unwrap().path());
-    files.filter(|path| path.extension().is_some_and(|ending| ending == "jnl")).max().expect("a journal")
+    files.filter(|path| path.extension().is_some_and(|ending| ending == "log")).max().expect("a log")
 }
 
 /// A single node has nobody: whatever the damage hits, it starts with the rest, says what is lost, and works.
@@ -191,7 +179,7 @@ fn a_damaged_single_node_keeps_what_can_be_read_and_names_what_cannot() {
                 vec!["value-119-", "counter"],
                 vec!["N/identity"],
                 vec!["value-1-", "value-2-", "value-3-", "element-119-"],
-                vec!["key7", "N/batch"],
+                vec!["key7", "N/members"],
             ];
             damage(&records_file(data.path(), engine), &words[round]);
             let refused = Process::try_serve(data.path(), &["--engine", engine, "--when-damaged", "refuse"]);
@@ -288,13 +276,10 @@ fn what_nobody_else_holds_is_mended_and_not_given_up() {
     assert!(lost.contains(&hit) && lost.len() < 20, "{lost:?} of which {hit} was hit: {}", second.log());
 }
 
-/// Writes what is in a node's journals to a table, as happens after many writes, and damages some pages of it.
+/// Checkpoints a node's log, as happens after many writes, and damages some pages of it.
 fn damage_table(data: &Path) {
     let records = data.join("records");
-    let database = fjall::Database::builder(&records).open().unwrap();
-    let keyspace = database.keyspace("records", fjall::KeyspaceCreateOptions::default).unwrap();
-    keyspace.rotate_memtable_and_wait().unwrap();
-    drop((keyspace, database));
+    open(EngineKind::Fjall, data).unwrap().flush().unwrap();
     let tables = fs::read_dir(records.join("keyspaces")).unwrap().map(|entry| entry.unwrap().path().join("tables"));
     let tables = tables.filter_map(|tables| fs::read_dir(tables).ok()).flatten().map(|entry| entry.unwrap().path());
     let table = tables.max_by_key(|path| fs::metadata(path).unwrap().len()).expect("a table");
@@ -359,7 +344,7 @@ fn a_scrub_finds_damage_to_what_a_running_node_has_in_memory() {
     }
 }
 
-/// If a journal ends inside its last value, the log must name the lost key.
+/// If the write-ahead log ends inside its last value, the node must name the lost key.
 #[test]
 fn a_key_whose_value_is_cut_off_is_named() {
     let folder = tempfile::tempdir().unwrap();

@@ -35,12 +35,9 @@ fn every_acknowledged_write_survives_kill_9_and_every_life_has_dots_of_its_own()
                 written.push(key);
             }
             assert_eq!(client.run("INCR life"), (life + 1).to_string());
-            // What the operating system has is safe from kill -9; give the disk thread the time to hand it over. redb
-            // hands over when it syncs.
-            match (durability, engine) {
-                ("always", _) => {}
-                (_, "fjall") => std::thread::sleep(std::time::Duration::from_millis(700)),
-                _ => std::thread::sleep(std::time::Duration::from_millis(2_200)),
+            // What the operating system has is safe from kill -9; give the disk thread the time to hand it over.
+            if durability != "always" {
+                std::thread::sleep(std::time::Duration::from_millis(700));
             }
             node.kill();
         }
@@ -97,7 +94,7 @@ fn a_damaged_directory_can_be_refused_with_a_reason_and_left_as_it_is() {
     node.kill();
     let journal =
         std::fs::read_dir(data.path().join("records")).unwrap().filter_map(Result::ok).map(|entry| entry.path());
-    let journal = journal.filter(|path| path.extension().is_some_and(|e| e == "jnl")).max().expect("a journal");
+    let journal = journal.filter(|path| path.extension().is_some_and(|e| e == "log")).max().expect("a log");
     let mut bytes = std::fs::read(&journal).unwrap();
     let middle =
         bytes.windows(128).skip(40_000).position(|window| window.iter().all(|byte| *byte == b'v')).expect("a value")

@@ -52,10 +52,12 @@ fn set(client: &mut Client, n: u64) -> String {
     client.call(&[b"SET".to_vec(), format!("key{n}").into_bytes(), value(n)])
 }
 
-/// `dotted serve`, which may make no file greater than 64 MiB.
+/// `dotted serve`, which may make no file greater than 16 MiB.
 fn serve_bounded(data: &Path, engine: &str) -> Process {
+    // fjall creates a larger, sparse file with its directory.
+    drop(Process::serve(data, &["--engine", engine]));
     let mut command = Command::new("sh");
-    let script = "trap '' XFSZ; ulimit -f 131072; exec \"$@\"";
+    let script = "trap '' XFSZ; ulimit -f 32768; exec \"$@\"";
     command.args(["-c", script, "sh", env!("CARGO_BIN_EXE_dotted"), "serve", "--listen", "127.0.0.1:0"]);
     command.args(["--engine", engine, "--data"]).arg(data);
     Process::run(command).unwrap_or_else(|output| panic!("the node did not start: {output}"))

@@ -104,7 +104,7 @@ fn with_value(
     arguments: &Arguments<'_>,
     session: &Session,
     node: &Arc<Node>,
-    reply: impl FnOnce(Option<Vec<u8>>) -> Reply + 'static,
+    reply: impl FnOnce(Option<Vec<u8>>) -> Reply + Send + 'static,
 ) -> Step {
     let what = Read::Cells(vec![CellId::value()]);
     read_kind(session, node, arguments.get(1), what, CellKind::Value, |found| reply(winner(&found, &CellId::value())))

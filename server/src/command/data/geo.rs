@@ -132,7 +132,7 @@ fn of_members(
     arguments: &Arguments<'_>,
     session: &Session,
     node: &Node,
-    tell: impl FnOnce(Vec<Option<Place>>) -> Reply + 'static,
+    tell: impl FnOnce(Vec<Option<Place>>) -> Reply + Send + 'static,
     members: std::ops::Range<usize>,
 ) -> Step {
     let cells: Vec<CellId> = members.map(|at| CellId::score(arguments.get(at))).collect();

@@ -20,14 +20,16 @@ use crate::resp::Reply;
 type Table = HashMap<Name, &'static Command, foldhash::fast::FixedState>;
 
 /// An upper-case name packed into integers: the first sixteen bytes, the rest, and the length.
-type Name = (u128, u64, usize);
+type Name = ([u64; 3], usize);
 
 /// Packs a name. Returns `None` if it is longer than any command's.
 fn name_of(name: &[u8]) -> Option<Name> {
-    let (head, tail) = name.split_at(name.len().min(16));
-    let number =
-        |bytes: &[u8]| bytes.iter().fold(0, |number, byte| number << 8 | u128::from(byte.to_ascii_uppercase()));
-    (tail.len() <= 8).then(|| (number(head), number(tail) as u64, name.len()))
+    let (mut words, length) = ([0; 3], name.len());
+    for (at, byte) in name.iter().enumerate() {
+        let word = words.get_mut(at / 8)?;
+        *word = *word << 8 | u64::from(byte.to_ascii_uppercase());
+    }
+    Some((words, length))
 }
 
 /// The entry points of the dispatcher, for commands that run other commands.

@@ -2,6 +2,8 @@
 
 use std::collections::VecDeque;
 
+use replica::Message;
+
 use crate::node::mailbox::FromPeer;
 
 /// Above this many staged bytes, only one bootstrap or repair message is processed per piece written. Other writes, and
@@ -23,7 +25,7 @@ pub(super) struct Bulk {
 
 impl Bulk {
     pub(super) fn push(&mut self, sent: FromPeer) {
-        if sent.message.is_bulk() { &mut self.fills } else { &mut self.asks }.push_back(sent);
+        if sent.messages.iter().any(Message::is_bulk) { &mut self.fills } else { &mut self.asks }.push_back(sent);
     }
 
     fn may_fill(&self, staged_bytes: usize) -> bool {

@@ -5,7 +5,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use replica::{Event, Settings, TICK_MS};
+use replica::{Event, Message, Settings, TICK_MS};
 use tokio::net::TcpStream;
 use tokio::sync::mpsc::UnboundedReceiver;
 use tokio_rustls::TlsAcceptor;
@@ -18,7 +18,7 @@ use crate::os::clock;
 use crate::runtime::worker::settings::settings;
 use crate::runtime::worker::{TURN_MESSAGES, Waiter, Worker, WorkerRef};
 use crate::storage::disk::Progress;
-use crate::storage::disk::view::Piece;
+use crate::storage::disk::view::{CACHE_BYTES, Piece};
 
 /// The function that serves a client's connection until it closes.
 type Serve<F> = fn(TcpStream, Option<TlsAcceptor>, WorkerRef, Arc<Node>) -> F;
@@ -28,6 +28,9 @@ const TURN_TIME: Duration = Duration::from_millis(5);
 
 /// The time per turn for low-priority messages. The last message may overrun.
 const TURN_OF_BULK: Duration = Duration::from_millis(1);
+
+/// With less, a worker would spend its time on checkpoints.
+const LEAST_CACHE_BYTES: usize = 1024 * 1024;
 
 const TICKS_PER_SECOND: u64 = 1_000 / TICK_MS;
 
@@ -84,7 +87,7 @@ impl WorkerRef {
     fn receive<F: Future<Output = ()> + 'static>(&self, message: ToWorker, serve: Serve<F>) {
         match message {
             ToWorker::Event(event) => self.0.borrow_mut().handle(event),
-            ToWorker::Peer(sent) if sent.message.can_wait() => self.0.borrow_mut().bulk.push(sent),
+            ToWorker::Peer(sent) if sent.messages.iter().all(Message::can_wait) => self.0.borrow_mut().bulk.push(sent),
             ToWorker::Peer(sent) => self.0.borrow_mut().hear(sent),
             ToWorker::Disk(progress) => {
                 let worker = &mut *self.0.borrow_mut();
@@ -126,6 +129,7 @@ impl WorkerRef {
             }
             ToWorker::HandOver(done) => {
                 let worker = &mut *self.0.borrow_mut();
+                worker.send_turn();
                 let rest = worker.disk.rest();
                 worker.node.peers.after_sending(move || {
                     rest.into_iter().for_each(Piece::submit);
@@ -186,6 +190,8 @@ impl WorkerRef {
         }
         let stream_bytes_per_s = worker.throttle.bytes_per_s() / worker.node.workers() as u64;
         worker.core.set(Settings { stream_bytes_per_s, ..settings(&worker.node) });
+        let cache_bytes = worker.node.config.cache_bytes.get() as usize / worker.node.workers();
+        worker.disk.limit_memory(if cache_bytes == 0 { CACHE_BYTES } else { cache_bytes.max(LEAST_CACHE_BYTES) });
         worker.handle(Event::Tick);
         worker.node.stats.end_keys(worker.core.take_ended_keys());
         worker.node.stats.hedge(worker.core.take_hedges());

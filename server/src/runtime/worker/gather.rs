@@ -3,9 +3,9 @@
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
-use replica::{Answer, Operation, PartitionId, Write};
+use replica::{Answer, Operation, PartitionId, Request, Write};
 use smallvec::SmallVec;
 
 use crate::clients::Client;
@@ -13,12 +13,17 @@ use crate::clients::admission::Turn;
 use crate::command::rounds;
 use crate::node::Node;
 use crate::node::budget::Budget;
+use crate::os::memory::free_in_background;
+use crate::request::background::Background;
 use crate::request::session_clock::Seen;
 use crate::request::step::{Finish, Step};
 use crate::resp::{Protocol, Reply};
 use crate::runtime::outbox::{Outbox, SlotId};
 use crate::runtime::worker::WorkerRef;
 use crate::telemetry::latency::Family;
+
+/// A reply with more elements is freed on another thread.
+const FREED_ELSEWHERE: usize = 65_536;
 
 /// A command in flight, and the destination of its reply.
 pub struct InFlight {
@@ -55,7 +60,9 @@ impl InFlight {
 
     /// Notes how long it took, and whether it failed.
     fn note(&self, replies: &[Reply], node: &Node) {
-        let took = self.at.elapsed();
+        let now = Instant::now();
+        self.outbox.ended_at.set(Some(now));
+        let took = now.saturating_duration_since(self.at);
         node.latencies.note(self.family, took);
         if node.config.slow_micros.get() <= took.as_micros() as u64 {
             let words: Vec<Vec<u8>> = self.what.splitn(2, |byte| *byte == b' ').map(<[u8]>::to_vec).collect();
@@ -106,7 +113,13 @@ impl Gather {
     /// Executes a step of a command with what is left of its budget.
     fn go_on(step: Step, begun: InFlight, budget: Budget, node: &Arc<Node>, worker: &WorkerRef) {
         match step {
-            Step::Reply(reply) => begun.end(&[budget.finish(reply)], node),
+            Step::Reply(reply) => {
+                let reply = [budget.finish(reply)];
+                begun.end(&reply, node);
+                if matches!(&reply, [Reply::Array(all) | Reply::Set(all)] if all.len() > FREED_ELSEWHERE) {
+                    free_in_background(reply);
+                }
+            }
             // Subscription confirmations are sent even if replies are off.
             Step::Replies(replies) => {
                 let is_told = replies.iter().all(|reply| matches!(reply, Reply::Push(_)));
@@ -127,7 +140,16 @@ impl Gather {
                 begun.outbox.wait(begun.slot, begun.protocol, reply);
             }
             Step::Ask(requests, finish) if requests.is_empty() => {
-                Self::go_on(finish(Vec::new(), node), begun, budget, node, worker);
+                let Some(background) = Background::take() else {
+                    return Self::go_on(finish(Vec::new(), node), begun, budget, node, worker);
+                };
+                let (node, worker) = (Arc::clone(node), worker.clone());
+                tokio::task::spawn_local(async move {
+                    // If it has not run, the next step runs it.
+                    let _ = tokio::task::spawn_blocking(move || background.run()).await;
+                    Self::go_on(finish(Vec::new(), &node), begun, budget, &node, &worker);
+                    worker.end_turn();
+                });
             }
             // Later commands on the connection wait for it. It runs to its end even if the client disconnects.
             Step::Ask(requests, finish) if requests.len() > rounds::window(&requests) => {
@@ -146,30 +168,56 @@ impl Gather {
                 }
                 // Fast path for most reads on a single node: the answer is available at once.
                 if let [request] = requests.as_slice()
-                    && let Some(answer) = worker.read_alone(request, begun.now)
+                    && let Some(answer) = worker.read_now(request, begun.now, begun.outbox.under_way() == 1)
                 {
                     let next = finish(vec![budget.admit(answer)], node);
                     return Self::go_on(next, begun, budget, node, worker);
                 }
-                let seen = begun.seen.clone().map(|seen| {
-                    let partitions = requests.iter().map(|request| request.partition);
-                    (seen, partitions.collect())
-                });
-                let gather = Rc::new(Self {
-                    client: begun.client.id,
-                    seen,
-                    begun: Cell::new(Some(begun)),
-                    node: Arc::clone(node),
-                    answers: RefCell::new(requests.iter().map(|_| None).collect()),
-                    missing: Cell::new(requests.len()),
-                    finish: Cell::new(Some(finish)),
-                    budget,
-                });
+                let is_at_once = |request: &Request| {
+                    !matches!(request.operation, Operation::Scan { .. } | Operation::Write(Write::Clear))
+                        && worker.may_start_now(request)
+                };
+                let partitions = begun.seen.is_some().then(|| requests.iter().map(|it| it.partition).collect());
+                // Most commands are one request, which often needs no other node: it then needs no gathering.
+                if requests.len() == 1
+                    && partitions.is_none()
+                    && budget.refusal().is_none()
+                    && let Some(request) = requests.pop_if(|request| is_at_once(request))
+                {
+                    return match worker.start_now(request, begun.client.id, begun.now) {
+                        Ok(answer) => {
+                            begun.turn.crowd().note(Duration::ZERO);
+                            let next = finish(vec![budget.admit(answer)], node);
+                            Self::go_on(next, begun, budget.next_round(), node, worker);
+                        }
+                        Err(id) => worker.await_answer(id, Self::new((1, None), finish, begun, budget, node)),
+                    };
+                }
+                let gather = Self::new((requests.len(), partitions), finish, begun, budget, node);
                 for (place, request) in requests.into_iter().enumerate() {
                     worker.ask(request, &gather, place);
                 }
             }
         }
+    }
+
+    fn new(
+        (requests, partitions): (usize, Option<Vec<PartitionId>>),
+        finish: Finish,
+        begun: InFlight,
+        budget: Budget,
+        node: &Arc<Node>,
+    ) -> Rc<Self> {
+        Rc::new(Self {
+            client: begun.client.id,
+            seen: begun.seen.clone().zip(partitions),
+            begun: Cell::new(Some(begun)),
+            node: Arc::clone(node),
+            answers: RefCell::new((0..requests).map(|_| None).collect()),
+            missing: Cell::new(requests),
+            finish: Cell::new(Some(finish)),
+            budget,
+        })
     }
 
     /// Stores one answer, and continues the command once all have arrived.

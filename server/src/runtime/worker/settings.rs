@@ -5,6 +5,9 @@ use replica::{RetryPolicy, Settings};
 use crate::node::{Node, budget};
 use crate::storage::disk::Durability;
 
+/// Work on more records than this, about 10 ms of it, leaves the worker's thread.
+const JOB_RECORDS: u64 = 16_384;
+
 pub(super) fn settings(node: &Node) -> Settings {
     let durability = match node.options.durability {
         _ if node.options.promises_no_disk() => replica::Durability::Volatile,
@@ -25,6 +28,7 @@ pub(super) fn settings(node: &Node) -> Settings {
         request_bytes,
         expiry_grace_ms: node.config.expiry_grace_ms.get(),
         labels_ttls: node.peers.all_have(replica::Capabilities::LABELS),
+        job_records: Some(JOB_RECORDS),
         ..Settings::default()
     }
 }

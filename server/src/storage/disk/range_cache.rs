@@ -10,17 +10,12 @@ use std::collections::BTreeMap;
 use std::ops::Bound::{Excluded, Included, Unbounded};
 use std::ops::ControlFlow;
 
-use replica::{StoreError, Visit};
+use replica::{StoreError, Visit, prefix_end};
+
+use crate::storage::generation::Direction;
 
 /// The cost of a record or a range besides its bytes: allocations and its share of a tree node.
 const ENTRY_BYTES: usize = 112;
-
-/// The order of a scan.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Direction {
-    Ascending,
-    Descending,
-}
 
 /// Scans the store from a key up to, and not including, another.
 pub(super) type Source<'a> = dyn Fn(&[u8], &[u8], &mut Visit<'_>) -> Result<(), StoreError> + 'a;
@@ -173,6 +168,22 @@ impl RangeCache {
             self.take(&start).into_iter().for_each(|range| self.keep(range));
         }
         self.evict();
+    }
+
+    /// Sets the limit on the memory of all ranges.
+    pub(super) fn limit(&mut self, bytes: usize) {
+        self.limits.bytes = bytes;
+        self.evict();
+    }
+
+    /// Drops the ranges that may have keys with this prefix.
+    pub(super) fn forget(&mut self, prefix: &[u8]) {
+        let end = prefix_end(prefix);
+        let before = self.ranges.range::<[u8], _>((Unbounded, end.as_deref().map_or(Unbounded, Excluded))).rev();
+        let overlapping = before.take_while(|(_, range)| range.end.as_slice() > prefix);
+        for start in overlapping.map(|(start, _)| start.clone()).collect::<Vec<_>>() {
+            self.take(&start);
+        }
     }
 
     /// Visits the records from `from` up to, and not including, `end`, until `visit` breaks.

@@ -1,50 +1,46 @@
-//! A worker's view of the records: its own unwritten edits, above the engine, with caches of records and of ranges.
+//! A worker's view of the records: generations of hot records above the engine, and a cache of scanned ranges.
+//!
+//! An edit goes into the current generation and into the frame for the log. A generation is frozen when it has a third
+//! of the memory budget, or the log is long. It stays readable until it is checkpointed, and then while there is room.
 
 use std::cell::RefCell;
-use std::cmp::Ordering;
-use std::collections::VecDeque;
-use std::iter::Peekable;
-use std::ops::Bound;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{Sender, channel};
+use std::time::{Duration, Instant};
 
-use quick_cache::unsync::DefaultLifecycle;
-use replica::{Batch, BatchSeq, DAMAGED, Store, StoreError, Visit, merge_scan, prefix_end};
+use replica::{Batch, BatchSeq, PartitionId, Store, StoreError, Visit, prefix_end, removed_prefix};
 
-use crate::storage::disk::range_cache::{Direction, RangeCache};
-use crate::storage::disk::{Disk, Edits, Job};
-use crate::storage::engine::{Engine, EngineError, KeyRange};
+use crate::os::memory::free_in_background;
+use crate::storage::disk::range_cache::RangeCache;
+use crate::storage::disk::stack::{self, PrefixRemovals, Snapshot};
+use crate::storage::disk::{Disk, Frozen, Job};
+use crate::storage::engine::Engine;
+use crate::storage::engine::log::format::{Change, Frame};
+use crate::storage::generation::{Direction, Generation, Origin, Span};
 
-/// The capacity of one worker's record cache.
-const CACHE_BYTES: u64 = 32 * 1024 * 1024;
+/// The default memory budget of one worker.
+pub(crate) const CACHE_BYTES: usize = 96 * 1024 * 1024;
 
-/// Larger records are not cached.
+/// The range cache gets one part in this many of the budget, and the current generation one in `GENERATION_PART`.
+const RANGES_PART: usize = 8;
+const GENERATION_PART: usize = 3;
+
+/// The most frozen generations that are kept after their checkpoint. A miss tries each.
+const MOST_GENERATIONS: usize = 4;
+
+/// Larger records are in memory only while they wait for a checkpoint.
 const CACHED_RECORD_BYTES: usize = 4 * 1024;
 
-/// The limit on one worker's pieces in flight; later edits join the next piece. Two keep the disk busy, and each
-/// further one would add a layer to every read.
+/// A generation that has removed a prefix is frozen after this time, so that its checkpoint purges the records.
+const PURGE_DELAY: Duration = Duration::from_secs(5);
+
+/// The most records that the removal of a prefix may visit. With more, it starts a new generation.
+const SWEPT_RECORDS: usize = 16_384;
+
+/// The limit on one worker's pieces in flight; later edits join the next piece. Two keep the disk busy.
 const PIECES_UNDER_WAY: usize = 2;
-
-type Cache = quick_cache::unsync::Cache<Vec<u8>, Option<Vec<u8>>, Weigh, foldhash::quality::RandomState>;
-
-fn cache() -> Cache {
-    Cache::with(100_000, CACHE_BYTES, Weigh, foldhash::quality::RandomState::default(), DefaultLifecycle::default())
-}
-
-#[derive(Clone)]
-struct Weigh;
-
-impl quick_cache::Weighter<Vec<u8>, Option<Vec<u8>>> for Weigh {
-    fn weight(&self, key: &Vec<u8>, record: &Option<Vec<u8>>) -> u64 {
-        // The two allocations and the entry itself cost about as much as a small record.
-        (key.len() + record.as_ref().map_or(0, Vec::len) + 128) as u64
-    }
-}
-
-/// Returns the size of an edit.
-fn size(key: &[u8], edit: Option<&Vec<u8>>) -> usize {
-    key.len() + edit.map_or(0, Vec::len)
-}
 
 /// The records of keys and cells are looked up one by one; the others are scanned, or read once.
 fn is_cached(key: &[u8]) -> bool {
@@ -56,10 +52,22 @@ fn is_of_one_key(prefix: &[u8]) -> bool {
     prefix.len() > 3 && prefix[0] == b'C'
 }
 
+/// Logs one of a batch's edits, and applies it to a generation.
+fn apply(key: &[u8], value: Option<&[u8]>, frame: &mut Frame, generation: &mut Generation) {
+    if let Some(prefix) = removed_prefix(key) {
+        frame.push(Change::RemovePrefix(prefix));
+        return generation.remove_prefix(prefix);
+    }
+    frame.push(Change::Edit((key, value)));
+    // An event is logged only once, and most are stable before the next checkpoint.
+    let is_new = value.is_some() && key.len() == replica::LOG_KEY_BYTES && key[0] == b'L';
+    generation.put((key, value), if is_new { Origin::Created } else { Origin::Edited });
+}
+
 /// A worker's staged edits, ready for the disk thread.
 #[must_use = "the pieces of a worker are submitted, all and in their order"]
 pub struct Piece {
-    job: Job,
+    jobs: Vec<Job>,
     to: Sender<Job>,
 }
 
@@ -67,7 +75,18 @@ impl Piece {
     /// Submits it to the disk thread.
     pub fn submit(self) {
         // The writer exits only with the process.
-        let _ = self.to.send(self.job);
+        self.jobs.into_iter().for_each(|job| drop(self.to.send(job)));
+    }
+}
+
+/// A large batch that another thread has encoded and hashed, so that staging it takes constant time.
+pub(crate) struct Prepared(Frame, Generation);
+
+impl Prepared {
+    pub(crate) fn of(edits: &BTreeMap<Vec<u8>, Option<Vec<u8>>>) -> Self {
+        let (mut frame, mut generation) = (Frame::default(), Generation::default());
+        edits.iter().for_each(|(key, value)| apply(key, value.as_deref(), &mut frame, &mut generation));
+        Self(frame, generation)
     }
 }
 
@@ -75,114 +94,199 @@ impl Piece {
 pub struct DiskView {
     worker: usize,
     disk: Disk,
-    staged: Edits,
+    frame: Frame,
     staged_seq: BatchSeq,
-    staged_bytes: usize,
-    /// The pieces in flight, with their sizes.
-    layers: VecDeque<(BatchSeq, Arc<Edits>, usize)>,
-    cache: RefCell<Cache>,
+    /// The jobs for the next piece.
+    jobs: Vec<Job>,
+    /// The frames that are not in the log yet, with their sizes.
+    under_way: VecDeque<(BatchSeq, usize)>,
+    under_way_bytes: usize,
+    current: RefCell<Generation>,
+    /// The newest first.
+    frozen: VecDeque<Arc<Frozen>>,
+    /// When the current generation first removed a prefix.
+    removed_at: Option<Instant>,
+    /// The disk thread's last request for a checkpoint that was followed.
+    followed: u64,
+    budget_bytes: usize,
+    /// What batches may remove by prefix.
+    pub(crate) removals: PrefixRemovals,
     ranges: RefCell<RangeCache>,
 }
 
 impl DiskView {
     /// Stages a batch. It is visible at once, and part of the [next piece](DiskView::next_piece).
     pub fn stage(&mut self, batch: Batch) {
+        let removed = || batch.edits.keys().map_while(|key| removed_prefix(key));
+        if removed().next().is_some() {
+            if removed().any(|prefix| self.current.get_mut().records_near(prefix) > SWEPT_RECORDS) {
+                self.freeze();
+            }
+            removed().for_each(|prefix| self.ranges.get_mut().forget(prefix));
+            self.removed_at.get_or_insert_with(Instant::now);
+        }
         self.staged_seq = batch.seq;
-        let cache = self.cache.get_mut();
-        for (key, edit) in batch.edits.iter().filter(|(key, _)| is_cached(key)) {
+        for (key, value) in batch.edits {
             if key.starts_with(b"C") {
-                self.ranges.get_mut().edit(key, edit.as_deref());
+                self.ranges.get_mut().edit(&key, value.as_deref());
             }
-            // Update only records that are already cached.
-            if edit.as_ref().is_some_and(|record| record.len() > CACHED_RECORD_BYTES) {
-                cache.remove(key);
-            } else if let Some(mut known) = cache.get_mut(key) {
-                known.clone_from(edit);
-            }
-        }
-        if self.staged.is_empty() {
-            self.staged_bytes = batch.edits.iter().map(|(key, edit)| size(key, edit.as_ref())).sum();
-            self.staged = batch.edits;
-        } else {
-            for (key, edit) in batch.edits {
-                let (bytes, name_bytes) = (size(&key, edit.as_ref()), key.len());
-                let before = self.staged.insert(key, edit).map_or(0, |edit| name_bytes + edit.map_or(0, |it| it.len()));
-                self.staged_bytes = self.staged_bytes + bytes - before;
+            // An engine that is written through already has the record.
+            if value.is_none() && self.disk.checkpoint_requests.is_some() && self.current.get_mut().cancel(&key) {
+                self.frame.push(Change::Edit((&key, None)));
+            } else {
+                apply(&key, value.as_deref(), &mut self.frame, self.current.get_mut());
             }
         }
+    }
+
+    /// Stages a batch as a generation of its own.
+    pub(crate) fn stage_prepared(&mut self, seq: BatchSeq, Prepared(frame, generation): Prepared) {
+        self.freeze();
+        (self.staged_seq, self.frame, *self.current.get_mut()) = (seq, frame, generation);
+        self.freeze();
+        free_in_background(self.ranges.take());
+        self.limit_memory(self.budget_bytes);
+    }
+
+    /// Sets the budget for hot records and ranges. Edits that wait for a checkpoint may exceed it.
+    pub(crate) fn limit_memory(&mut self, bytes: usize) {
+        self.budget_bytes = bytes;
+        self.ranges.get_mut().limit(bytes / RANGES_PART);
+    }
+
+    /// Returns the records of a partition for another thread.
+    pub(crate) fn snapshot(&self, partition: PartitionId) -> Snapshot {
+        let current = self.current.borrow();
+        let stack = self.stack(&current).map(|generation| generation.of_partition(partition.number())).collect();
+        Snapshot { stack, removals: self.removals, engine: Arc::clone(&self.disk.records) }
     }
 
     /// Returns the bytes that are staged and not yet submitted.
     pub fn staged_bytes(&self) -> usize {
-        self.staged_bytes
+        self.frame.bytes()
     }
 
     /// Returns the bytes that are staged or in flight.
     pub fn backlog_bytes(&self) -> usize {
-        self.staged_bytes + self.layers.iter().map(|(.., bytes)| bytes).sum::<usize>()
+        self.frame.bytes() + self.under_way_bytes
     }
 
     /// Takes all staged edits for the disk, unless enough is in flight. A second piece goes only once it is as large as
     /// the first, because each small piece would cost a sync.
     pub fn next_piece(&mut self) -> Option<Piece> {
-        let is_as_large = |(.., bytes): &(BatchSeq, Arc<Edits>, usize)| self.staged_bytes >= *bytes;
-        let is_due = self.layers.len() < PIECES_UNDER_WAY && self.layers.iter().all(is_as_large);
-        if is_due { self.rest() } else { None }
+        self.keep_within_budget();
+        if self.under_way.len() < PIECES_UNDER_WAY && self.frame.bytes() >= self.under_way_bytes {
+            self.end_frame();
+        }
+        self.piece()
     }
 
     /// Takes all staged edits, however much is in flight.
     pub fn rest(&mut self) -> Option<Piece> {
-        if self.staged.is_empty() {
-            return None;
-        }
-        let (seq, edits) = (self.staged_seq, Arc::new(std::mem::take(&mut self.staged)));
-        let size_bytes = std::mem::take(&mut self.staged_bytes);
-        self.layers.push_back((seq, Arc::clone(&edits), size_bytes));
-        Some(Piece { job: Job::Batch { worker: self.worker, seq, edits, size_bytes }, to: self.disk.jobs.clone() })
+        self.end_frame();
+        self.piece()
     }
 
-    /// Drops the layers up to this batch, which are in the database now.
+    /// Records that the disk thread has written the batches up to this one.
     pub fn readable(&mut self, upto: BatchSeq) {
-        while self.layers.front().is_some_and(|(seq, ..)| *seq <= upto) {
-            self.layers.pop_front();
+        while let Some((_, bytes)) = self.under_way.pop_front_if(|(seq, _)| *seq <= upto) {
+            self.under_way_bytes -= bytes;
         }
     }
 
-    fn above(&self) -> impl DoubleEndedIterator<Item = &Edits> {
-        self.layers.iter().map(|(_, edits, _)| edits.as_ref()).chain(std::iter::once(&self.staged))
+    fn piece(&mut self) -> Option<Piece> {
+        (!self.jobs.is_empty()).then(|| Piece { jobs: std::mem::take(&mut self.jobs), to: self.disk.jobs.clone() })
     }
 
-    /// Iterates lazily over the newest edit of each record in a range of the layers.
-    fn above_within<'v>(&'v self, range: KeyRange<'_>, order: Ordering) -> Layered<'v> {
-        let layers = self.above().rev().map(|edits| {
-            let within = edits.range::<[u8], _>(range).map(|(key, edit)| (key.as_slice(), edit.as_deref()));
-            let within: Box<dyn Iterator<Item = Edit<'v>> + 'v> =
-                if order == Ordering::Less { Box::new(within) } else { Box::new(within.rev()) };
-            within.peekable()
-        });
-        Layered { layers: layers.collect(), order }
+    fn end_frame(&mut self) {
+        let bytes = self.frame.bytes();
+        if bytes > 0 {
+            let frame = std::mem::replace(&mut self.frame, Frame::with_capacity(bytes.min(1 << 20)));
+            self.under_way.push_back((self.staged_seq, bytes));
+            self.under_way_bytes += bytes;
+            self.jobs.push(Job::Batch { worker: self.worker, seq: self.staged_seq, frame });
+        }
     }
 
-    /// Scans the layers and the engine from one key up to, and not including, another.
-    fn scan_layers(
-        &self,
-        (from, end): (&[u8], Option<&[u8]>),
-        direction: Direction,
-        visit: &mut Visit<'_>,
-    ) -> Result<(), StoreError> {
-        let Some(range) = range(from, end) else { return Ok(()) };
-        let order = if direction == Direction::Ascending { Ordering::Less } else { Ordering::Greater };
-        merge_scan(self.above_within(range, order), order, visit, |visit| match direction {
-            Direction::Ascending => Ok(self.disk.records.scan(range, visit)?),
-            Direction::Descending => Ok(self.disk.records.scan_back(range, visit)?),
-        })
+    /// Starts a new generation, and queues the checkpoint of the current one behind its frames.
+    fn freeze(&mut self) {
+        self.end_frame();
+        self.removed_at = None;
+        let generation = self.current.take();
+        let is_edited = generation.is_edited();
+        let frozen = Arc::new(Frozen { generation, is_stored: AtomicBool::new(!is_edited) });
+        self.jobs.extend(is_edited.then(|| Job::Checkpoint { worker: self.worker, frozen: Arc::clone(&frozen) }));
+        self.frozen.push_front(frozen);
     }
 
-    /// As [`DiskView::scan_layers`], through the range cache if the prefix is that of one key.
+    fn keep_within_budget(&mut self) {
+        let requested = self.disk.checkpoint_requests.as_ref().map_or(0, |it| it.load(Ordering::Relaxed));
+        let is_requested = std::mem::replace(&mut self.followed, requested) != requested;
+        let current = self.current.get_mut();
+        if current.bytes() >= self.budget_bytes / GENERATION_PART
+            || (is_requested && current.is_edited())
+            || self.removed_at.is_some_and(|at| at.elapsed() > PURGE_DELAY)
+        {
+            self.freeze();
+        }
+        while self.is_over(self.current.borrow().bytes(), MOST_GENERATIONS)
+            && let Some(oldest) = self.frozen.pop_back_if(|oldest| oldest.is_stored.load(Ordering::Acquire))
+        {
+            free_in_background(oldest);
+        }
+    }
+
+    /// Returns whether there are more frozen generations than `most`, or no room for `more_bytes` beside them.
+    fn is_over(&self, more_bytes: usize, most: usize) -> bool {
+        let bytes: usize = self.frozen.iter().map(|frozen| frozen.generation.bytes()).sum();
+        self.frozen.len() > most || bytes + more_bytes > self.budget_bytes - self.budget_bytes / RANGES_PART
+    }
+
+    fn stack<'v>(&'v self, current: &'v Generation) -> impl Iterator<Item = &'v Generation> {
+        std::iter::once(current).chain(self.frozen.iter().map(|frozen| &frozen.generation))
+    }
+
+    /// Copies a record into the current generation, unless this read is inside a scan.
+    fn cache(&self, key: &[u8], value: Option<&[u8]>) {
+        if is_cached(key)
+            && key.len() + value.map_or(0, <[u8]>::len) <= CACHED_RECORD_BYTES
+            && let Ok(mut current) = self.current.try_borrow_mut()
+            && current.bytes() < self.budget_bytes / GENERATION_PART
+        {
+            current.cache((key, value));
+        }
+    }
+
+    /// Reads a record that the current generation does not know.
+    fn read_older(&self, key: &[u8], read: &mut dyn FnMut(Option<&[u8]>)) -> Result<(), StoreError> {
+        let found = self.frozen.iter().enumerate().find_map(|(age, frozen)| Some((age, frozen.generation.get(key)?)));
+        let Some((age, known)) = found else {
+            let stored = stack::get_stored(self.disk.records.as_ref(), key)?;
+            self.cache(key, stored.as_deref());
+            read(stored.as_deref());
+            return Ok(());
+        };
+        // Keep a record that is in use out of the next eviction.
+        if age + 1 == self.frozen.len() && self.is_over(self.budget_bytes / GENERATION_PART, MOST_GENERATIONS - 1) {
+            self.cache(key, known);
+        }
+        read(known);
+        Ok(())
+    }
+
+    fn scan_stack(&self, span: Span<'_>, direction: Direction, visit: &mut Visit<'_>) -> Result<(), StoreError> {
+        let current = self.current.borrow();
+        // The engine has what the stored generations have, without most of their tombstones. They are stored in order.
+        let stored = self.frozen.iter().rev().take_while(|frozen| frozen.is_stored.load(Ordering::Acquire)).count();
+        let stack: Vec<&Generation> = self.stack(&current).take(1 + self.frozen.len() - stored).collect();
+        stack::scan(&stack, self.disk.records.as_ref(), span, direction, visit)
+    }
+
+    /// As [`DiskView::scan_stack`], through the range cache if the prefix is that of one key.
     fn scan_range(
         &self,
         prefix: &[u8],
-        (from, end): (&[u8], Option<&[u8]>),
+        (from, end): Span<'_>,
         direction: Direction,
         visit: &mut Visit<'_>,
     ) -> Result<(), StoreError> {
@@ -191,34 +295,27 @@ impl DiskView {
             (Some(end), Ok(mut ranges)) => ranges.scan(
                 (from, end),
                 direction,
-                &|from, end, visit| self.scan_layers((from, Some(end)), direction, visit),
+                &|from, end, visit| self.scan_stack((from, Some(end)), direction, visit),
                 visit,
             ),
-            _ => self.scan_layers((from, end), direction, visit),
+            _ => self.scan_stack((from, end), direction, visit),
         }
     }
 }
 
 impl Store for DiskView {
+    fn removes_prefix(&self, prefix: &[u8], records: u64) -> bool {
+        self.removals.allow(prefix, records)
+    }
+
     fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, StoreError> {
-        let cached = is_cached(key);
-        if cached && let Some(record) = self.cache.borrow_mut().get(key) {
-            return Ok(record.clone());
-        }
-        if let Some(edit) = self.above().rev().find_map(|edits| edits.get(key)) {
-            return Ok(edit.clone());
-        }
-        let found = match self.disk.records.get(key) {
-            Err(why @ EngineError::Damaged(_)) => {
-                tracing::error!("{why}; reading from other owners, if there are any");
-                Some(DAMAGED.to_vec())
-            }
-            found => found?,
-        };
-        if cached && found.as_ref().is_none_or(|record| record.len() <= CACHED_RECORD_BYTES) {
-            self.cache.borrow_mut().insert(key.to_vec(), found.clone());
-        }
-        Ok(found)
+        let mut found = None;
+        self.read(key, &mut |record| found = record.map(<[u8]>::to_vec)).map(|()| found)
+    }
+
+    fn read(&self, key: &[u8], read: &mut dyn FnMut(Option<&[u8]>)) -> Result<(), StoreError> {
+        let is_known = self.current.borrow().get(key).map(&mut *read).is_some();
+        if is_known { Ok(()) } else { self.read_older(key, read) }
     }
 
     fn scan(&self, prefix: &[u8], from: &[u8], visit: &mut Visit<'_>) -> Result<(), StoreError> {
@@ -231,50 +328,14 @@ impl Store for DiskView {
     }
 
     fn scan_uncached(&self, prefix: &[u8], visit: &mut Visit<'_>) -> Result<(), StoreError> {
-        self.scan_layers((prefix, prefix_end(prefix).as_deref()), Direction::Ascending, visit)
+        self.scan_stack((prefix, prefix_end(prefix).as_deref()), Direction::Ascending, visit)
     }
-}
-
-/// A record's key, and what it is now; nothing if it was removed.
-type Edit<'v> = (&'v [u8], Option<&'v [u8]>);
-
-/// Several layers of edits as one, in an order; of edits of one record the newest.
-struct Layered<'v> {
-    /// The newest first.
-    layers: Vec<Peekable<Box<dyn Iterator<Item = Edit<'v>> + 'v>>>,
-    order: Ordering,
-}
-
-impl<'v> Iterator for Layered<'v> {
-    type Item = Edit<'v>;
-
-    fn next(&mut self) -> Option<Edit<'v>> {
-        let mut next: Option<&[u8]> = None;
-        for layer in &mut self.layers {
-            if let Some((key, _)) = layer.peek()
-                && next.is_none_or(|next| (*key).cmp(next) == self.order)
-            {
-                next = Some(key);
-            }
-        }
-        let (key, mut newest) = (next?, None);
-        for layer in &mut self.layers {
-            newest = newest.or(layer.next_if(|(other, _)| *other == key));
-        }
-        newest
-    }
-}
-
-/// The keys from one on and below another; nothing if there can be none.
-fn range<'k>(from: &'k [u8], before: Option<&'k [u8]>) -> Option<KeyRange<'k>> {
-    let is_empty = before.is_some_and(|before| before <= from);
-    (!is_empty).then_some((Bound::Included(from), before.map_or(Bound::Unbounded, Bound::Excluded)))
 }
 
 impl Disk {
     /// Creates a read-only view, without a writer thread.
     pub(crate) fn reading(records: Arc<dyn Engine>) -> DiskView {
-        Self { records, jobs: channel().0, syncs: Arc::default() }.view(0)
+        Self { records, jobs: channel().0, checkpoint_requests: None, syncs: Arc::default() }.view(0)
     }
 
     /// Creates a worker's view.
@@ -283,12 +344,21 @@ impl Disk {
         DiskView {
             worker,
             disk: self.clone(),
-            staged: Edits::new(),
+            frame: Frame::default(),
             staged_seq: BatchSeq::default(),
-            staged_bytes: 0,
-            layers: VecDeque::new(),
-            cache: RefCell::new(cache()),
+            jobs: Vec::new(),
+            under_way: VecDeque::new(),
+            under_way_bytes: 0,
+            current: RefCell::default(),
+            frozen: VecDeque::new(),
+            removed_at: None,
+            followed: 0,
+            budget_bytes: CACHE_BYTES,
+            removals: PrefixRemovals::None,
             ranges: RefCell::default(),
         }
     }
 }
+
+#[cfg(test)]
+mod tests;

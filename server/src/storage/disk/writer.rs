@@ -2,13 +2,18 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::sync::mpsc::{Receiver, RecvTimeoutError};
 use std::time::{Duration, Instant};
 
 use replica::BatchSeq;
 
-use crate::storage::disk::{Durability, Edits, Job, OnProgress, Progress, stop};
-use crate::storage::engine::{Engine, Sync};
+use crate::storage::disk::checkpointer::Checkpointer;
+use crate::storage::disk::{Durability, Job, OnProgress, Progress, stop};
+use crate::storage::engine::checkpoint::purge;
+use crate::storage::engine::log::format::Frame;
+use crate::storage::engine::{Engine, EngineError, Sync};
+use crate::storage::generation::{Generation, Origin};
 use crate::telemetry::latency::Histogram;
 
 /// How often `--durability interval` syncs.
@@ -18,126 +23,136 @@ const INTERVAL: Duration = Duration::from_secs(1);
 const BATCH_BYTES: usize = 32 * 1024 * 1024;
 
 /// The minimum time between batches when no reply waits for the disk, so that edits accumulate.
-pub(super) const PACE: Duration = Duration::from_millis(2);
+const PACE: Duration = Duration::from_millis(2);
 
-/// The minimum time after a batch of many small records. Records enter an engine in key order, and denser keys touch
-/// less memory: ten times as many at once cost a third less each.
-pub(super) const BUSY_PACE: Duration = Duration::from_millis(20);
-
-/// The number of records from which `BUSY_PACE` applies.
-const BUSY_RECORDS: usize = 64;
-
-/// The batch size from which larger batches would save little.
-const BUSY_UPTO_BYTES: usize = 1024 * 1024;
+/// The size of one write of a purge without a log. The in-memory engine blocks its readers meanwhile.
+const PURGED_BYTES: usize = 256 * 1024;
 
 /// The disk thread.
 pub(super) struct Writer {
-    pub(super) records: Arc<dyn Engine>,
-    pub(super) durability: Durability,
-    pub(super) on_progress: OnProgress,
+    records: Arc<dyn Engine>,
+    /// `None` if batches are written through.
+    checkpointer: Option<Checkpointer>,
+    durability: Durability,
+    on_progress: OnProgress,
     /// Per worker, the last batch that is written but not synced.
-    pub(super) unsynced: BTreeMap<usize, BatchSeq>,
+    unsynced: BTreeMap<usize, BatchSeq>,
     /// Whether some of the node's own records are not synced.
-    pub(super) has_unsynced_records: bool,
+    has_unsynced_records: bool,
     pub(super) syncs: Arc<Histogram>,
 }
 
 impl Writer {
+    pub(super) fn new(
+        records: Arc<dyn Engine>,
+        checkpointer: Option<Checkpointer>,
+        durability: Durability,
+        on_progress: OnProgress,
+    ) -> Self {
+        let (unsynced, syncs) = (BTreeMap::new(), Arc::default());
+        Self { records, checkpointer, durability, on_progress, unsynced, has_unsynced_records: false, syncs }
+    }
+
     pub(super) fn run(mut self, queue: &Receiver<Job>) {
         let mut last_sync = Instant::now();
         loop {
-            let job = match queue.recv_timeout(INTERVAL.saturating_sub(last_sync.elapsed())) {
-                Ok(job) => Some(job),
-                Err(RecvTimeoutError::Timeout) => None,
-                Err(RecvTimeoutError::Disconnected) => return,
-            };
-            if let Some(job) = job {
-                let began = Instant::now();
-                let pace = self.write(job, queue);
-                if self.durability != Durability::Always {
-                    std::thread::sleep(pace.saturating_sub(began.elapsed()));
+            match queue.recv_timeout(INTERVAL.saturating_sub(last_sync.elapsed())) {
+                Ok(job) => {
+                    let began = Instant::now();
+                    self.write(job, queue);
+                    if self.durability != Durability::Always {
+                        std::thread::sleep(PACE.saturating_sub(began.elapsed()));
+                    }
                 }
+                Err(RecvTimeoutError::Timeout) => {}
+                Err(RecvTimeoutError::Disconnected) => return,
             }
             if last_sync.elapsed() >= INTERVAL {
                 last_sync = Instant::now();
                 self.sync();
             }
+            self.checkpointer.iter_mut().for_each(Checkpointer::bound_log);
         }
     }
 
-    /// Writes a job and those queued behind it as one batch. Returns the preferred delay before the next.
-    pub(super) fn write(&mut self, first: Job, queue: &Receiver<Job>) -> Duration {
-        let (mut batches, mut own, mut waiting, mut bytes) = (Vec::new(), Edits::new(), Vec::new(), 0);
-        let mut reached: BTreeMap<usize, BatchSeq> = BTreeMap::new();
+    /// Writes a job and those queued behind it as one batch. A checkpoint ends the batch.
+    fn write(&mut self, first: Job, queue: &Receiver<Job>) {
+        let (mut frames, mut own, mut waiting, mut bytes) = (Vec::new(), BTreeMap::new(), Vec::new(), 0);
+        let (mut reached, mut checkpoint) = (BTreeMap::<usize, BatchSeq>::new(), None);
         let mut next = Some(first);
         while let Some(job) = next {
             match job {
-                Job::Batch { worker, seq, edits, size_bytes } => {
-                    bytes += size_bytes;
+                Job::Batch { worker, seq, frame } => {
+                    bytes += frame.bytes();
                     reached.insert(worker, seq);
-                    batches.push(edits);
+                    frames.push(frame);
                 }
+                Job::Checkpoint { worker, frozen } => checkpoint = Some((worker, frozen)),
                 Job::Record { key, value, done } => {
-                    own.insert(key, Some(value));
+                    own.insert(key, value);
                     waiting.extend(done);
                 }
             }
-            next = if bytes < BATCH_BYTES { queue.try_recv().ok() } else { None };
+            next = if bytes < BATCH_BYTES && checkpoint.is_none() { queue.try_recv().ok() } else { None };
         }
-        let wanted = self.durability == Durability::Always || !waiting.is_empty();
-        self.commit(&batches, &own, if wanted { Sync::Disk } else { Sync::Later });
-        self.has_unsynced_records |= !wanted && !own.is_empty();
-        for (worker, seq) in reached {
-            let is_synced_later = match self.durability {
-                Durability::Always => false,
-                Durability::Interval => true,
-                Durability::None => self.records.wants_syncs(),
-            };
-            if is_synced_later {
-                self.unsynced.insert(worker, seq);
+        let is_synced = self.durability == Durability::Always || !waiting.is_empty();
+        if !frames.is_empty() || !own.is_empty() {
+            let (began, sync) = (Instant::now(), if is_synced { Sync::Disk } else { Sync::Later });
+            self.commit(&reached, frames, &own, sync).unwrap_or_else(|why| stop(&why));
+            if is_synced {
+                self.syncs.note(began.elapsed());
             }
-            let progress = if is_synced_later { Progress::Readable(seq) } else { Progress::Flushed(seq) };
-            (self.on_progress)(worker, progress);
         }
+        self.has_unsynced_records |= !is_synced && !own.is_empty();
+        reached.into_iter().for_each(|(worker, seq)| self.report(worker, seq));
         for done in waiting {
             // The caller may be gone.
             let _ = done.send(());
         }
-        let records: usize = batches.iter().map(|edits| edits.len()).sum();
-        if records >= BUSY_RECORDS && bytes < BUSY_UPTO_BYTES { BUSY_PACE } else { PACE }
+        match (checkpoint, &mut self.checkpointer) {
+            (Some((worker, frozen)), Some(checkpointer)) => checkpointer.checkpoint(worker, frozen),
+            (Some((_, frozen)), None) => frozen.is_stored.store(true, Ordering::Release),
+            (None, _) => {}
+        }
     }
 
-    pub(super) fn commit(&self, batches: &[Arc<Edits>], own: &Edits, sync: Sync) {
-        // The last edit of a record counts: a batch gives all its edits one sequence number.
-        let all = batches.iter().map(Arc::as_ref).chain(std::iter::once(own)).rev().flatten();
-        let mut all = all.map(|(key, edit)| (key.as_slice(), edit.as_deref()));
-        let began = Instant::now();
-        let written = if batches.len() == 1 && own.is_empty() {
-            self.records.write(&mut all, sync)
-        } else {
-            // Each piece is in order: sorting merges them, and leaves the newest edit of a record first.
-            let mut merged: Vec<_> = all.collect();
-            merged.sort_by_key(|(key, _)| *key);
-            merged.dedup_by_key(|(key, _)| *key);
-            self.records.write(&mut merged.into_iter(), sync)
+    fn commit(
+        &mut self,
+        reached: &BTreeMap<usize, BatchSeq>,
+        frames: Vec<Frame>,
+        own: &BTreeMap<Vec<u8>, Vec<u8>>,
+        sync: Sync,
+    ) -> Result<(), EngineError> {
+        let mut own = own.iter().map(|(key, value)| (key.as_slice(), Some(value.as_slice())));
+        if let Some(checkpointer) = &mut self.checkpointer {
+            return checkpointer.append(reached.keys().copied(), frames, &mut own, sync);
+        }
+        let mut changes = Generation::default();
+        frames.iter().for_each(|frame| frame.apply(&mut changes));
+        own.for_each(|edit| changes.put(edit, Origin::Edited));
+        purge(&changes, self.records.as_ref(), PURGED_BYTES)?;
+        self.records.write(&mut changes.edits(), sync)
+    }
+
+    fn report(&mut self, worker: usize, seq: BatchSeq) {
+        let is_synced_later = match self.durability {
+            Durability::Always => false,
+            Durability::Interval => true,
+            Durability::None => self.records.wants_syncs(),
         };
-        if let Err(why) = written {
-            stop(&why);
+        if is_synced_later {
+            self.unsynced.insert(worker, seq);
         }
-        if sync == Sync::Disk {
-            self.syncs.note(began.elapsed());
-        }
+        (self.on_progress)(worker, if is_synced_later { Progress::Readable(seq) } else { Progress::Flushed(seq) });
     }
 
-    pub(super) fn sync(&mut self) {
+    fn sync(&mut self) {
         let has_records = std::mem::take(&mut self.has_unsynced_records);
         if self.unsynced.is_empty() && !has_records {
             return;
         }
         let began = Instant::now();
-        if let Err(why) = self.records.sync() {
-            stop(&why);
-        }
+        self.records.sync().unwrap_or_else(|why| stop(&why));
         self.syncs.note(began.elapsed());
         for (worker, seq) in std::mem::take(&mut self.unsynced) {
             (self.on_progress)(worker, Progress::Flushed(seq));
@@ -155,7 +170,8 @@ mod tests {
 
     use super::*;
     use crate::storage::disk::Disk;
-    use crate::storage::engine::{Edits as EngineEdits, EngineError, KeyRange, VisitRecord};
+    use crate::storage::engine::log::format::Change;
+    use crate::storage::engine::{Edits as EngineEdits, KeyRange, VisitRecord};
 
     type Asked = (Bound<Vec<u8>>, Bound<Vec<u8>>);
 
@@ -202,8 +218,7 @@ mod tests {
     }
 
     fn writer(records: Arc<dyn Engine>, durability: Durability) -> Writer {
-        let (on_progress, unsynced) = (Box::new(|_, _| {}), BTreeMap::new());
-        Writer { records, durability, on_progress, unsynced, has_unsynced_records: false, syncs: Arc::default() }
+        Writer::new(records, None, durability, Box::new(|_, _| {}))
     }
 
     /// Beyond the prefix there may be any number of tombstones.
@@ -255,24 +270,17 @@ mod tests {
     }
 
     #[test]
-    fn only_many_small_records_have_the_next_batch_wait_longer() {
-        let mut writer = writer(Arc::new(Watched::default()), Durability::Interval);
-        let mut pace_after = |records: usize, size_bytes: usize| {
-            let edits = Arc::new((0..records).map(|key| (key.to_be_bytes().to_vec(), None)).collect());
-            writer.write(Job::Batch { worker: 0, seq: BatchSeq(1), edits, size_bytes }, &channel().1)
-        };
-        assert_eq!([pace_after(2, 100), pace_after(100, 10_000), pace_after(100, 10_000_000)], [PACE, BUSY_PACE, PACE]);
-    }
-
-    #[test]
     fn of_pieces_that_are_written_together_the_last_edit_of_a_record_counts() {
         let records = crate::storage::engine::open(crate::storage::engine::EngineKind::Memory, "".as_ref()).unwrap();
-        let writer = writer(Arc::clone(&records), Durability::None);
+        let mut writer = writer(Arc::clone(&records), Durability::None);
         let (old, new) = (Some(b"old".to_vec()), Some(b"new".to_vec()));
-        let piece = |edits: &[&Option<Vec<u8>>]| {
-            Arc::new((0..).zip(edits).map(|(key, edit)| (vec![key], (*edit).clone())).collect())
+        let frame = |edits: &[&Option<Vec<u8>>]| {
+            let mut frame = Frame::default();
+            (0..).zip(edits).for_each(|(key, edit)| frame.push(Change::Edit((&[key], edit.as_deref()))));
+            frame
         };
-        writer.commit(&[piece(&[&old, &old, &None, &old]), piece(&[&new, &None, &new])], &Edits::new(), Sync::Later);
+        let frames = vec![frame(&[&old, &old, &None, &old]), frame(&[&new, &None, &new])];
+        writer.commit(&BTreeMap::new(), frames, &BTreeMap::new(), Sync::Later).unwrap();
         assert_eq!([0, 1, 2, 3].map(|key| records.get(&[key]).unwrap()), [new.clone(), None, new, old]);
     }
 }

@@ -1,16 +1,16 @@
-//! The batch number: one record that every batch overwrites.
+//! The batch number: one record that every write to an engine overwrites.
 //!
 //! ```text
 //! 'N' "/batch" -> version:1 store:8 number:8 place:8 synced:8 crc:4      big-endian; crc as of every record
 //! ```
-//! Numbers have no gaps, so a missing batch is detected. `place` is a lower bound for the batch's sequence number in
-//! the engine's journal: fjall's checksums do not cover that number, and a batch with a wrong one could pass for an
-//! older batch. `store` is a random id chosen when the records are created, so that client data cannot pass for a
-//! batch.
+//! The engine holds every batch of the log up to `number`. `place` is a lower bound for the write's sequence number in
+//! fjall, which no checksum of fjall covers. `store` is a random id chosen when the records are created.
 
 use std::fmt;
+use std::ops::Bound::Included;
+use std::ops::ControlFlow;
 
-use crate::storage::engine::envelope;
+use crate::storage::engine::{Engine, EngineError, envelope};
 
 /// The record's key.
 pub(super) const NOTE: &[u8] = b"N/batch";
@@ -23,7 +23,7 @@ pub(super) struct Note {
     pub(super) store: u64,
     /// The batch number.
     pub(super) number: u64,
-    /// A lower bound for its journal sequence number.
+    /// A lower bound for its sequence number.
     pub(super) place: u64,
     /// The last batch that was synced before this was written.
     pub(super) synced: u64,
@@ -37,6 +37,20 @@ impl Note {
             out.extend_from_slice(&number.to_be_bytes());
         }
         out
+    }
+
+    /// Reads the note of an engine without checks. It scans, because a lookup needs the tables in order of age.
+    ///
+    /// # Errors
+    /// [`EngineError::Damaged`] if it is unreadable.
+    pub(super) fn read(raw: &dyn Engine) -> Result<Option<Self>, EngineError> {
+        let mut note = None;
+        raw.scan((Included(NOTE), Included(NOTE)), &mut |_, record| {
+            note = Some(Self::unseal(record));
+            ControlFlow::Break(())
+        })?;
+        let unreadable = || EngineError::Damaged("the number of the last batch cannot be read".to_owned());
+        note.map(|note| note.ok_or_else(unreadable)).transpose()
     }
 
     /// Decodes a stored record. Returns `None` if it is not a valid note.

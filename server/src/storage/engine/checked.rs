@@ -1,50 +1,48 @@
-//! An engine wrapper that checksums every record and numbers every batch.
+//! An engine wrapper that checksums every record, and notes in every write which batches the engine holds.
 
 use std::ops::ControlFlow;
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use crate::storage::engine::batch_number::{NOTE, Note};
-use crate::storage::engine::high_water::{Entry, HighWater};
+use crate::storage::engine::high_water::HighWater;
 use crate::storage::engine::{
     EVERYTHING, Edits, Engine, EngineError, KeyRange, Pace, Sync, VisitRecord, envelope, is_full,
 };
 
-/// The initial buffer size for a batch's records.
-const BATCH_BYTES: usize = 64 * 1024;
-
-/// The number of the last batch, locked while the next one is written.
-struct Last(u64);
-
 pub(super) struct Checked {
     raw: Box<dyn Engine>,
-    ledger: HighWater,
+    ledger: Arc<HighWater>,
     folder: PathBuf,
-    store: u64,
-    last: Mutex<Last>,
+    /// The note for the next write, locked while that is written.
+    note: Mutex<Note>,
 }
 
 impl Checked {
     /// Puts an engine behind checks.
     ///
     /// # Errors
-    /// [`EngineError::Damaged`] if its last batch is older than the high-water mark.
-    pub(super) fn open(raw: Box<dyn Engine>, ledger: HighWater, folder: &Path) -> Result<Self, EngineError> {
-        let entry = ledger.entry();
-        let owed = if raw.wants_syncs() { entry.synced } else { entry.owed() };
-        let note = match raw.get(NOTE)? {
-            Some(record) => Note::unseal(&record)
-                .filter(|note| note.store == entry.store)
-                .ok_or_else(|| EngineError::Damaged("the number of the last batch cannot be read".to_owned()))?,
-            None => Note::default(),
-        };
-        if note.number < owed {
-            let why = format!("the last stored batch is {}, but batch {owed} was written", note.number);
-            return Err(EngineError::Damaged(why));
+    /// [`EngineError::Damaged`] if its note is unreadable, or that of another store.
+    pub(super) fn open(raw: Box<dyn Engine>, ledger: Arc<HighWater>, folder: &Path) -> Result<Self, EngineError> {
+        let store = ledger.entry().store;
+        let note = Note::read(raw.as_ref())?.unwrap_or(Note { store, ..Note::default() });
+        if note.store != store {
+            return Err(EngineError::Damaged("the ledger belongs to other records".to_owned()));
         }
-        ledger.begin(note.number)?;
-        let folder = folder.to_owned();
-        Ok(Self { raw, ledger, folder, store: entry.store, last: Mutex::new(Last(note.number)) })
+        Ok(Self { raw, ledger, folder: folder.to_owned(), note: Mutex::new(note) })
+    }
+
+    fn next_note(&self) -> MutexGuard<'_, Note> {
+        self.note.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(super) fn note(&self) -> Note {
+        *self.next_note()
+    }
+
+    /// Declares that with the next write the engine holds every batch up to this one.
+    pub(super) fn cover(&self, number: u64) {
+        self.next_note().number = number;
     }
 
     /// Reads every record, both by scan and by lookup, because only lookups read an engine's filters. Call it only
@@ -63,7 +61,7 @@ impl Checked {
     }
 
     /// If the error is damage, marks the store so that the next open reads everything.
-    fn noted(&self, error: EngineError) -> EngineError {
+    pub(super) fn noted(&self, error: EngineError) -> EngineError {
         if matches!(error, EngineError::Damaged(_)) && !self.ledger.entry().is_suspect {
             tracing::error!("{error}; neighbouring records may be damaged too: restart the node to repair them");
             // If the mark cannot be written, the damage will be found again.
@@ -73,7 +71,7 @@ impl Checked {
     }
 
     /// Reports a full disk as such, which engines do not always do.
-    fn explained(&self, error: EngineError) -> EngineError {
+    pub(super) fn explained(&self, error: EngineError) -> EngineError {
         let error = match error {
             EngineError::Failed(why) => is_full(&self.folder).unwrap_or(EngineError::Failed(why)),
             other => other,
@@ -124,28 +122,17 @@ impl Engine for Checked {
     }
 
     fn write(&self, edits: &mut Edits<'_>, sync: Sync) -> Result<(), EngineError> {
-        let last = &mut *self.last.lock().unwrap_or_else(PoisonError::into_inner);
-        let place = self.raw.next_place();
-        let note = Note { store: self.store, number: last.0 + 1, place, synced: self.ledger.entry().synced };
+        let next = self.next_note();
         let mut batch = Batch::default();
-        batch.records.reserve(BATCH_BYTES);
-        edits.for_each(|(key, edit)| batch.push(key, edit));
-        let note_value = note.encode();
-        batch.push(NOTE, Some(&note_value));
-        self.raw.write(&mut batch.edits(), sync).map_err(|error| self.explained(error))?;
-        last.0 = note.number;
-        let place = self.raw.next_place();
-        self.ledger.change(|entry| {
-            let synced = if sync == Sync::Disk { note.number } else { entry.synced };
-            *entry = Entry { written: note.number, synced, place, ..*entry };
-        })?;
-        Ok(())
+        edits.filter(|(key, _)| *key != NOTE).for_each(|(key, edit)| batch.push(key, edit));
+        let note = Note { place: self.raw.next_place(), synced: self.ledger.entry().synced, ..*next }.encode();
+        batch.push(NOTE, Some(&note));
+        batch.edits.sort_by_key(|(key, _)| *key);
+        self.raw.write(&mut batch.edits(), sync).map_err(|error| self.noted(self.explained(error)))
     }
 
     fn sync(&self) -> Result<(), EngineError> {
-        let last = self.last.lock().unwrap_or_else(PoisonError::into_inner);
-        self.raw.sync().map_err(|error| self.explained(error))?;
-        Ok(self.ledger.change(|entry| entry.synced = last.0)?)
+        self.raw.sync().map_err(|error| self.explained(error))
     }
 
     fn wants_syncs(&self) -> bool {
@@ -161,15 +148,7 @@ impl Engine for Checked {
     }
 
     fn compact(&self) -> Result<(), EngineError> {
-        self.flush()?;
-        self.raw.compact().map_err(|error| self.noted(self.explained(error)))?;
-        self.flush()
-    }
-
-    fn flush(&self) -> Result<(), EngineError> {
-        // fjall keeps what a reader of its latest batches could see, so make those batches empty ones.
-        (0..2).try_for_each(|_| self.write(&mut std::iter::empty(), Sync::Disk))?;
-        self.raw.flush().map_err(|error| self.explained(error))
+        self.raw.compact().map_err(|error| self.noted(self.explained(error)))
     }
 
     fn has_met_damage(&self) -> bool {

@@ -17,11 +17,14 @@ use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use crate::error::Error;
+use crate::storage::engine::Engine;
 use crate::storage::engine::batch_number::NOTE;
 
 const MAGIC: &[u8; 4] = b"dtlg";
-/// Version 1 predates groups of hot records, and is still read.
-const VERSION: u8 = 2;
+/// The version of a store with a log. Earlier releases refuse it, instead of ignoring the log.
+const VERSION: u8 = 3;
+/// Versions 1 and 2 are those of stores without one.
+const VERSION_WITHOUT_LOG: u8 = 2;
 const SLOT_BYTES: u64 = 4096;
 const ENTRY_BYTES: usize = 4 + 2 + 5 * 8 + 16 + 4;
 /// The read size when searching the records.
@@ -38,7 +41,9 @@ pub(super) struct Entry {
     pub(super) written: u64,
     /// The last batch that was synced.
     pub(super) synced: u64,
-    /// A lower bound for the next batch's journal sequence number.
+    /// Whether batches go to the log. If not, the store must be migrated.
+    pub(super) has_log: bool,
+    /// Without a log: a lower bound for the next batch's sequence number in fjall's journal.
     pub(super) place: u64,
     /// Whether a damaged record was found.
     pub(super) is_suspect: bool,
@@ -47,14 +52,19 @@ pub(super) struct Entry {
 }
 
 impl Entry {
-    /// Returns the last batch that must be present, for an engine that passes every write to the operating system.
+    /// Returns the last batch that must be present, if every write was passed to the operating system.
     pub(super) fn owed(&self) -> u64 {
         if self.boot != [0; 16] && self.boot == boot() { self.written } else { self.synced }
     }
 
+    /// Returns the last batch that must be present in a store with this engine.
+    pub(super) fn owed_by(&self, raw: &dyn Engine) -> u64 {
+        if raw.wants_syncs() && !self.has_log { self.synced } else { self.owed() }
+    }
+
     fn encode(&self, turn: u64) -> Vec<u8> {
         let mut out = MAGIC.to_vec();
-        out.extend([VERSION, u8::from(self.is_suspect)]);
+        out.extend([if self.has_log { VERSION } else { VERSION_WITHOUT_LOG }, u8::from(self.is_suspect)]);
         for number in [self.store, turn, self.written, self.synced, self.place] {
             out.extend(number.to_be_bytes());
         }
@@ -77,7 +87,10 @@ impl Entry {
         let [store, turn, written, synced, place] = numbers else { return Err(Unreadable::Damaged) };
         let [store, turn, written, synced, place] =
             [store, turn, written, synced, place].map(|bytes| u64::from_be_bytes(*bytes));
-        Ok((turn, Self { store, written, synced, place, is_suspect: head[5] != 0, boot: *boot }))
+        Ok((
+            turn,
+            Self { store, written, synced, place, has_log: head[4] == VERSION, is_suspect: head[5] != 0, boot: *boot },
+        ))
     }
 }
 
@@ -116,7 +129,8 @@ impl HighWater {
             // Rename it only when complete: a store without this file is refused.
             let (path, draft) = (records.join("ledger"), records.join("ledger.new"));
             let file = File::options().create(true).truncate(true).read(true).write(true).open(&draft)?;
-            let entry = Entry { store: uuid::Uuid::new_v4().as_u64_pair().0, boot: boot(), ..Entry::default() };
+            let store = uuid::Uuid::new_v4().as_u64_pair().0;
+            let entry = Entry { store, has_log: true, boot: boot(), ..Entry::default() };
             for turn in [0, 1] {
                 let mut slot = entry.encode(turn);
                 slot.resize(SLOT_BYTES as usize, 0);
@@ -190,15 +204,13 @@ impl HighWater {
         Ok(())
     }
 
-    /// Records the current boot id, after an open that found every batch.
+    /// Records that the store has a log and that all batches up to `last` are synced, in both slots.
     ///
     /// # Errors
     /// If it cannot be written.
     pub(super) fn begin(&self, last: u64) -> io::Result<()> {
-        // The bound is valid only if `last` is the last batch recorded here.
-        let place = |entry: &Entry| if entry.written == last { entry.place } else { u64::MAX };
-        self.change(|entry| *entry = Entry { written: last, place: place(entry), boot: boot(), ..*entry })?;
-        self.file.sync_data()
+        let entry = Entry { written: last, synced: last, has_log: true, place: 0, boot: boot(), ..self.entry() };
+        (0..2).try_for_each(|_| self.change(|kept| *kept = entry).and_then(|()| self.file.sync_data()))
     }
 }
 
@@ -208,7 +220,7 @@ fn only_drafts(records: &Path) -> bool {
     std::fs::read_dir(records).is_ok_and(|mut entries| entries.all(is_draft))
 }
 
-/// Returns whether the records contain batch numbers, in which case the file once existed.
+/// Returns whether the records have a log or batch numbers, in which case the file once existed.
 fn has_notes(records: &Path) -> bool {
     let has_one = |path: PathBuf| {
         let (mut file, mut bytes) = (File::open(path).ok()?, Vec::new());
@@ -221,7 +233,9 @@ fn has_notes(records: &Path) -> bool {
         }
         None
     };
-    std::fs::read_dir(records).is_ok_and(|entries| entries.flatten().any(|entry| has_one(entry.path()).is_some()))
+    let is_log = |path: &Path| path.extension().is_some_and(|ending| ending == "log");
+    let paths = std::fs::read_dir(records).into_iter().flatten().flatten().map(|entry| entry.path());
+    paths.into_iter().any(|path| is_log(&path) || has_one(path).is_some())
 }
 
 #[cfg(test)]

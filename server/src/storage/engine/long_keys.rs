@@ -170,10 +170,6 @@ impl Engine for LongKeys {
         self.0.compact()
     }
 
-    fn flush(&self) -> Result<(), EngineError> {
-        self.0.flush()
-    }
-
     fn has_met_damage(&self) -> bool {
         self.0.has_met_damage()
     }
@@ -236,7 +232,7 @@ mod tests {
                     let back = scanned(|it, range, visit| it.scan_back(range, visit));
                     assert!(back.into_iter().eq(expected().rev().take(most)));
                 }
-                engine.sync().unwrap();
+                engine.flush().unwrap();
             }
         }
     }

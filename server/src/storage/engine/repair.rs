@@ -14,17 +14,16 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use crate::error::Error;
-use crate::storage::engine::batch_number::{Missing, NOTE, Note};
-use crate::storage::engine::checked::Checked;
+use crate::storage::engine::batch_number::{Missing, Note};
+use crate::storage::engine::checkpoint::CHUNK_BYTES;
 use crate::storage::engine::fjall::rescue::{self, Tables};
 use crate::storage::engine::high_water::{Entry, HighWater};
-use crate::storage::engine::long_keys::LongKeys;
+use crate::storage::engine::log::replay;
+use crate::storage::engine::logged::Logged;
 use crate::storage::engine::salvage::{salvage, salvage_by_name};
 use crate::storage::engine::unreadable::{copy_through, remove};
-use crate::storage::engine::{Edits, Engine, EngineError, EngineKind, Loss, REFILLED, Sync, beside, open_raw, redb};
-
-/// The batch size when copying records.
-const BATCH_BYTES: usize = 1024 * 1024;
+use crate::storage::engine::{Edits, Engine, EngineError, EngineKind, Loss, REFILLED, Sync, beside, open_logged, redb};
+use crate::storage::generation::{Generation, Origin};
 
 /// The result of a repair.
 pub struct Mended {
@@ -65,13 +64,12 @@ pub fn mend(
     let ledger = HighWater::create(&mending)?;
     let mut loss = Loss::default();
     let write = |loss: &mut Loss| -> Result<(), EngineError> {
-        let records: Arc<dyn Engine> = Arc::new(Checked::open(open_raw(kind, &mending)?, ledger, &mending)?);
+        let records = open_logged(kind, &mending, ledger)?;
         if let Some(wanted) = wanted {
-            let (old, tables) = lay_out(kind, &path, &scratch, loss)?;
-            note_end(&path, old.as_ref(), loss)?;
-            copy(old.as_ref(), tables.as_ref(), records.as_ref(), wanted, loss)?;
+            copy_readable(kind, (&path, &scratch), &records, wanted, loss)?;
         }
-        complete(&LongKeys::over(Arc::clone(&records)), loss)?;
+        let records: Arc<dyn Engine> = Arc::new(records);
+        complete(&records, loss)?;
         records.sync()?;
         if is_refilled {
             File::create(mending.join(REFILLED))?.sync_all()?;
@@ -104,40 +102,44 @@ pub(super) fn finish(path: &Path) -> Result<(), Error> {
     done.map_err(|why| Error::of_records(path, EngineError::from(why)))
 }
 
-/// Opens a scratch copy of the damaged records, which the engine may modify. Also returns their tables, if any.
-fn lay_out(
+/// Copies the wanted records of the old checkpoint, and then the changes in the old log. The engine is opened in a
+/// scratch copy, which it may modify.
+fn copy_readable(
     kind: EngineKind,
-    path: &Path,
-    scratch: &Path,
+    (path, scratch): (&Path, &Path),
+    new: &Logged,
+    wanted: &Wanted<'_>,
     loss: &mut Loss,
-) -> Result<(Box<dyn Engine>, Option<Tables>), EngineError> {
+) -> Result<(), EngineError> {
     let entry = HighWater::open(path).map_or_else(|_| Entry::default(), |ledger| ledger.entry());
-    match kind {
-        EngineKind::Fjall => {
-            let (opened, tables) = rescue::open_readable(path, scratch, &entry, loss)?;
-            Ok((Box::new(opened), tables))
+    let mut changes = Generation::default();
+    let (old, tables): (Box<dyn Engine>, _) = if kind == EngineKind::Fjall {
+        let (opened, tables) = rescue::open_readable(path, scratch, &entry, loss)?;
+        if !entry.has_log {
+            let groups = opened.unpack_groups(&mut |why| {
+                loss.other.push(why.to_string());
+                Ok(())
+            })?;
+            groups.edits().filter(|(key, _)| wanted(key)).for_each(|edit| changes.put(edit, Origin::Edited));
         }
-        EngineKind::Memory => Ok((open_raw(kind, path)?, None)),
-        EngineKind::Redb => {
-            std::fs::create_dir_all(scratch)?;
-            copy_through(&redb::file(path), &mut File::create(redb::file(scratch))?)?;
-            Ok((Box::new(redb::Redb::open_unchecked(scratch)?), None))
-        }
-    }
-}
-
-/// Records the batches missing at the end: an engine may have rolled back past them.
-fn note_end(path: &Path, old: &dyn Engine, loss: &mut Loss) -> Result<(), EngineError> {
-    let entry = HighWater::open(path).map_or_else(|_| Entry::default(), |ledger| ledger.entry());
-    let owed = if old.wants_syncs() { entry.synced } else { entry.owed() };
-    let last = old.get(NOTE)?.and_then(|record| Note::unseal(&record)).map_or(0, |note| note.number);
-    if last < owed {
+        (Box::new(opened), tables)
+    } else {
+        std::fs::create_dir_all(scratch)?;
+        copy_through(&redb::file(path), &mut File::create(redb::file(scratch))?)?;
+        (Box::new(redb::Redb::open_unchecked(scratch)?), None)
+    };
+    let checkpointed = Note::read(old.as_ref()).ok().map(|note| note.map_or(0, |note| note.number));
+    let owed = entry.owed_by(old.as_ref());
+    if let Some(last) = checkpointed.filter(|last| !entry.has_log && *last < owed) {
         loss.other.push(format!("{} at the end", Missing::between(last, owed)));
     }
-    Ok(())
+    replay::salvage(path, (checkpointed, if entry.has_log { owed } else { 0 }), wanted, &mut changes, loss)?;
+    copy(old.as_ref(), tables.as_ref(), new.checked(), wanted, loss)?;
+    loss.kept += changes.edits().filter(|(key, value)| value.is_some() && new.get(key) == Ok(None)).count() as u64;
+    new.checkpoint(&changes, None)
 }
 
-pub(super) fn copy(
+fn copy(
     old: &dyn Engine,
     tables: Option<&Tables>,
     new: &dyn Engine,
@@ -155,7 +157,7 @@ pub(super) fn copy(
             bytes += key.len() + value.len();
             batch.insert(key.to_vec(), value.to_vec());
         }
-        if bytes >= BATCH_BYTES {
+        if bytes >= CHUNK_BYTES {
             write(&mut batch)?;
             (batch, bytes) = (BTreeMap::new(), 0);
         }
@@ -218,13 +220,10 @@ mod tests {
             let engine = open(kind, folder.path()).unwrap();
             let keys: Vec<_> = (0..2_000).step_by(step).map(key).collect();
             engine.write(&mut keys.iter().map(|key| (key.as_slice(), Some(&value[..]))), Sync::Disk).unwrap();
-            drop(engine);
-            if step == 4 {
-                break; // these stay in the journal
+            // The last stay in the log.
+            if step < 4 {
+                engine.flush().unwrap();
             }
-            let database = fjall::Database::builder(folder.path().join("records")).open().unwrap();
-            let keyspace = database.keyspace("records", fjall::KeyspaceCreateOptions::default).unwrap();
-            keyspace.rotate_memtable_and_wait().unwrap();
         }
         drop(open(kind, folder.path()).unwrap());
         let tables = folder.path().join("records").join(rescue::KEYSPACE).join("tables");

@@ -32,6 +32,14 @@ pub struct Loss {
 }
 
 impl Loss {
+    /// Counts a record that does not match its checksum.
+    pub(super) fn add_record(&mut self, key: &[u8]) {
+        self.records += 1;
+        if self.keys.len() < KEYS && !key.is_empty() {
+            self.keys.push(key.to_vec());
+        }
+    }
+
     /// Returns whether nothing was lost.
     #[must_use]
     pub fn is_nothing(&self) -> bool {
@@ -78,12 +86,7 @@ pub(super) fn salvage(
                     loss.kept += 1;
                     failed = keep(key, value);
                 }
-                None => {
-                    loss.records += 1;
-                    if loss.keys.len() < KEYS {
-                        loss.keys.push(key.to_vec());
-                    }
-                }
+                None => loss.add_record(key),
             }
             if failed.is_ok() { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
         });
@@ -123,12 +126,7 @@ pub(super) fn salvage_by_name(
                 loss.kept += 1;
                 keep(&key, value)?;
             }
-            Ok(Some(None)) | Err(_) => {
-                loss.records += 1;
-                if loss.keys.len() < KEYS {
-                    loss.keys.push(key);
-                }
-            }
+            Ok(Some(None)) | Err(_) => loss.add_record(&key),
         }
     }
     Ok(())

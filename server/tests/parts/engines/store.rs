@@ -59,14 +59,14 @@ pub(crate) fn noise(seed: u64, len: usize) -> Vec<u8> {
     (0..len).map(|_| random.u8(..)).collect()
 }
 
-/// So many keys in many batches: short and long values, removals, values written again; of fjall half in tables, half
-/// in the journal.
+/// So many keys in many batches: short and long values, removals, values written again; two checkpoints,
+/// and the rest in the log.
 pub(crate) fn build(kind: EngineKind, folder: &Path) -> Records {
     let mut records = Records::new();
     let mut random = fastrand::Rng::with_seed(3);
-    for half in 0..2 {
+    for part in 0..3 {
         let engine = opened(kind, folder);
-        for batch in 0..40_u64 {
+        for batch in 0..30_u64 {
             let mut edits = Batch::new();
             for _ in 0..random.usize(1..12) {
                 let key = format!("K{:04}", random.u32(..600)).into_bytes();
@@ -81,11 +81,8 @@ pub(crate) fn build(kind: EngineKind, folder: &Path) -> Records {
             apply(&mut records, &edits);
         }
         engine.sync().unwrap();
-        drop(engine);
-        if kind == EngineKind::Fjall && half == 0 {
-            let database = fjall::Database::builder(folder.join("records")).open().unwrap();
-            let keyspace = database.keyspace("records", fjall::KeyspaceCreateOptions::default).unwrap();
-            keyspace.rotate_memtable_and_wait().unwrap();
+        if part < 2 {
+            engine.flush().unwrap();
         }
     }
     // Opened once more, it gives back what it had allocated ahead.
@@ -106,6 +103,11 @@ pub(crate) fn files(folder: &Path) -> Vec<PathBuf> {
     files
 }
 
+/// The segment of the log that is written to.
+pub(crate) fn log_file(folder: &Path) -> PathBuf {
+    files(folder).into_iter().rfind(|file| file.extension().is_some_and(|ending| ending == "log")).expect("a log")
+}
+
 pub(crate) fn copy(from: &Path, to: &Path) {
     for path in files(from) {
         let target = to.join(path.strip_prefix(from).unwrap());
@@ -113,9 +115,10 @@ pub(crate) fn copy(from: &Path, to: &Path) {
         fs::copy(path, target).unwrap();
     }
     // Empty folders count as well.
-    let tables = to.join("records/keyspaces/0");
-    if tables.exists() {
-        fs::create_dir_all(tables.join("tables")).unwrap();
+    for keyspace in ["records/keyspaces/0", "records/keyspaces/1"].map(|name| to.join(name)) {
+        if keyspace.exists() {
+            fs::create_dir_all(keyspace.join("tables")).unwrap();
+        }
     }
 }
 

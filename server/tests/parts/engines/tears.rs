@@ -8,7 +8,9 @@ use std::path::Path;
 use server::engine::{EVERYTHING, EngineKind, Sync, open};
 use server::error::Error;
 
-use crate::engines::store::{Batch, ON_DISK, Records, all, apply, copy, files, folder_in_memory, noise, opened, write};
+use crate::engines::store::{
+    Batch, ON_DISK, Records, all, apply, copy, files, folder_in_memory, log_file, noise, opened, write,
+};
 
 const PAGE: usize = 4096;
 const SECTOR: usize = 512;
@@ -30,7 +32,7 @@ fn a_torn_unacknowledged_tail_opens_without_it_whichever_of_its_pages_are_missin
             apply(&mut records, &batch(n));
         }
         let ledger = fs::read(folder.path().join("records/ledger")).unwrap();
-        let journal = folder.path().join("records/1.jnl");
+        let journal = log_file(folder.path());
         let used = |bytes: &[u8]| bytes.iter().rposition(|byte| *byte != 0).map_or(0, |last| last + 1);
         let before = used(&fs::read(&journal).unwrap());
         write(engine.as_ref(), &batch(5), Sync::Disk);
@@ -52,7 +54,7 @@ fn a_torn_unacknowledged_tail_opens_without_it_whichever_of_its_pages_are_missin
                 let gone = (page * PAGE).max(before)..end.min(after);
                 bytes[gone].fill(0);
                 let is_any_left = used(&bytes) > before;
-                fs::write(copied.path().join("records/1.jnl"), bytes).unwrap();
+                fs::write(log_file(copied.path()), bytes).unwrap();
                 let engine = opened(EngineKind::Fjall, copied.path());
                 let left = all(engine.as_ref(), EVERYTHING).unwrap();
                 match left {
@@ -75,14 +77,11 @@ fn a_torn_unacknowledged_tail_opens_without_it_whichever_of_its_pages_are_missin
     }
 }
 
-/// The journal, or the one file, without the zeros that follow.
-fn main_file(folder: &Path, kind: EngineKind) -> (&'static str, Vec<u8>) {
-    let name = if kind == EngineKind::Fjall { "records/1.jnl" } else { "records.redb/data.redb" };
-    let mut bytes = fs::read(folder.join(name)).unwrap();
-    if kind == EngineKind::Fjall {
-        bytes.truncate(bytes.iter().rposition(|byte| *byte != 0).map_or(0, |last| last + 1));
-    }
-    (name, bytes)
+/// Reads the log, without the zeros at its end.
+fn read_log(folder: &Path) -> Vec<u8> {
+    let mut bytes = fs::read(log_file(folder)).unwrap();
+    bytes.truncate(bytes.iter().rposition(|byte| *byte != 0).map_or(0, |last| last + 1));
+    bytes
 }
 
 /// Of the sectors that were written since the last sync any may have reached the disk, in any order, whole or in part. This
@@ -102,14 +101,14 @@ fn whichever_unsynced_sectors_are_lost_or_torn_the_batches_up_to_some_one_are_le
         };
         let mut records = Records::new();
         (100..108).for_each(|n| drop(put(n, Sync::Disk, &mut records)));
-        let (name, before) = main_file(folder.path(), kind);
+        let before = read_log(folder.path());
         copy(folder.path(), synced.path());
-        fs::write(synced.path().join(name), &before).unwrap();
+        fs::write(log_file(synced.path()), &before).unwrap();
         let mut states = vec![records.clone()];
         states.extend((0..12).map(|n| put(n, Sync::Later, &mut records)));
         // The power goes during this sync.
         engine.sync().unwrap();
-        let (_, after) = main_file(folder.path(), kind);
+        let after = read_log(folder.path());
 
         let mut met = BTreeSet::new();
         for trial in 0..200 {
@@ -122,7 +121,7 @@ fn whichever_unsynced_sectors_are_lost_or_torn_the_batches_up_to_some_one_are_le
             }
             let crashed = folder_in_memory();
             copy(synced.path(), crashed.path());
-            fs::write(crashed.path().join(name), bytes).unwrap();
+            fs::write(log_file(crashed.path()), bytes).unwrap();
             let engine = open(kind, crashed.path()).unwrap_or_else(|why| panic!("{kind:?}, trial {trial}: {why}"));
             let left = all(engine.as_ref(), EVERYTHING).unwrap();
             met.insert(
@@ -143,10 +142,7 @@ fn an_acknowledged_batch_that_is_torn_is_missed() {
             write(engine.as_ref(), &[(vec![b'k', n], Some(noise(n.into(), 64 * 1024)))].into(), Sync::Disk);
         }
         drop(engine);
-        let file = files(folder.path())
-            .into_iter()
-            .find(|file| file.extension().is_some_and(|ending| ending == "jnl" || ending == "redb"));
-        let file = file.expect("a journal, or the file");
+        let file = log_file(folder.path());
         let mut bytes = fs::read(&file).unwrap();
         let inside = noise(4, 64 * 1024)[32_000..32_064].to_vec();
         let at = bytes.windows(64).rposition(|window| window == inside).expect("the value");

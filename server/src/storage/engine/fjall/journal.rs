@@ -1,4 +1,4 @@
-//! Verifies fjall 3's journals before fjall reads them. fjall treats any unreadable batch as a torn last write and
+//! Verifies the journals of a store that has no log yet, before fjall reads them for its migration. fjall treats any unreadable batch as a torn last write and
 //! silently truncates from there, and it refuses to open after a real torn write inside a long value.
 //!
 //! Each batch holds a [`Note`](crate::storage::engine::batch_number::Note). A broken batch is a torn write only if it
@@ -8,10 +8,8 @@
 //! fjall's checksum does not cover `seqno`, which orders the batches. It must lie between the `place` of the batch's
 //! note and that of the next. Otherwise it is damaged, and is corrected when the journal is rewritten.
 
-pub(crate) mod format;
+mod format;
 mod fragments;
-pub(crate) mod preallocate;
-pub(crate) mod scrub;
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -20,7 +18,6 @@ use std::path::{Path, PathBuf};
 use crate::storage::engine::batch_number::{Missing, NOTE};
 use crate::storage::engine::fjall::journal::format::{Batch, SEQNO, batch_at};
 use crate::storage::engine::fjall::journal::fragments::Fragments;
-use crate::storage::engine::fjall::journal::preallocate::PAGE;
 use crate::storage::engine::high_water::Entry;
 use crate::storage::engine::unreadable::read_through;
 use crate::storage::engine::{EngineError, Loss};
@@ -230,20 +227,6 @@ impl Journals {
         Ok(())
     }
 
-    /// Removes the journals if they are empty, so that fjall creates a new one, which can be
-    /// [preallocated](preallocate). Do not call it if there are tables: fjall would number its batches from 0 again.
-    ///
-    /// # Errors
-    /// If that fails.
-    pub(crate) fn remove_unused(&self) -> Result<(), EngineError> {
-        if self.files.iter().all(|journal| journal.used == 0) {
-            for journal in &self.files {
-                std::fs::remove_file(&journal.path)?;
-            }
-        }
-        Ok(())
-    }
-
     /// Writes every whole batch, and what is left of the others, into journals of the same names in another folder.
     ///
     /// # Errors
@@ -277,16 +260,13 @@ impl Journals {
     }
 }
 
-/// Everything but the zeros at the end: most of a new journal is that, so they are looked at by pages.
+/// Returns the length without the zeros at the end.
 fn used_bytes(bytes: &[u8]) -> usize {
-    let is_empty = |page: &&[u8]| **page == PAGE[..page.len()];
-    let zeros: usize = bytes.rchunks(PAGE.len()).take_while(is_empty).map(<[u8]>::len).sum();
-    let rest = &bytes[..bytes.len() - zeros];
-    rest.iter().rposition(|byte| *byte != 0).map_or(0, |last| last + 1)
+    bytes.iter().rposition(|byte| *byte != 0).map_or(0, |last| last + 1)
 }
 
 /// The journals below a folder, in order, with their numbers.
-fn journals_in(records: &Path) -> Result<Vec<(u64, PathBuf)>, EngineError> {
+pub(super) fn journals_in(records: &Path) -> Result<Vec<(u64, PathBuf)>, EngineError> {
     let mut found = Vec::new();
     for entry in std::fs::read_dir(records)? {
         let path = entry?.path();
@@ -306,35 +286,45 @@ mod tests {
     use std::path::Path;
 
     use super::format::{SEQNO, batch_at};
-    use super::{Journals, used_bytes};
-    use crate::storage::engine::batch_number::Note;
+    use super::{Journals, journals_in, used_bytes};
+    use crate::storage::engine::batch_number::{NOTE, Note};
+    use crate::storage::engine::fjall::Fjall;
+    use crate::storage::engine::fjall::rescue::open_readable;
     use crate::storage::engine::high_water::Entry;
-    use crate::storage::engine::{Engine as _, EngineKind, Loss, Sync, open, open_raw};
+    use crate::storage::engine::{Engine as _, Loss, envelope};
 
-    #[test]
-    fn what_is_used_ends_where_only_zeros_follow() {
-        for (used, zeros) in [(0, 0), (0, 1), (0, 10_000), (1, 0), (1, 4096), (4096, 5000), (5000, 4095)] {
-            let mut bytes = vec![0; used + zeros];
-            bytes[..used].iter_mut().last().into_iter().for_each(|last| *last = 7);
-            assert_eq!(used_bytes(&bytes), used, "before {zeros} zeros");
+    type Batch<'a> = Vec<(&'a [u8], Option<&'a [u8]>)>;
+
+    /// Writes batches through the journal `records/1.jnl`, as the first release did. Returns its bytes and the ledger.
+    fn journalled(folder: &Path, batches: &[Batch<'_>]) -> (Vec<u8>, Entry) {
+        let (records, mut entry) = (folder.join("records"), Entry { store: 7, ..Entry::default() });
+        let database = fjall::Database::builder(&records).open().unwrap();
+        let keyspace = database.keyspace("records", fjall::KeyspaceCreateOptions::default).unwrap();
+        for edits in batches {
+            let note = Note { store: 7, number: entry.written + 1, place: database.seqno(), synced: entry.written };
+            let (mut batch, encoded) = (database.batch(), note.encode());
+            for (key, edit) in edits.iter().copied().chain([(NOTE, Some(encoded.as_slice()))]) {
+                let mut sealed = Vec::new();
+                match edit.inspect(|value| envelope::seal(key, value, &mut sealed)) {
+                    Some(_) => batch.insert(&keyspace, key, sealed),
+                    None => batch.remove(&keyspace, key),
+                }
+            }
+            batch.commit().unwrap();
+            entry = Entry { written: note.number, synced: note.number, place: database.seqno(), ..entry };
         }
+        drop((keyspace, database));
+        let (_, journal) = journals_in(&records).unwrap().pop().unwrap();
+        let mut bytes = std::fs::read(&journal).unwrap();
+        bytes.truncate(used_bytes(&bytes));
+        std::fs::remove_file(journal).unwrap();
+        std::fs::write(records.join("1.jnl"), &bytes).unwrap();
+        (bytes, entry)
     }
 
-    /// A store of ten batches in one journal, the bytes of that, and the ledger's last word.
     fn ten_batches(folder: &Path) -> (Vec<u8>, Entry) {
-        let engine = open(EngineKind::Fjall, folder).unwrap();
-        for n in 0..10_u8 {
-            let value = vec![n; 200];
-            engine.write(&mut std::iter::once((b"K".as_slice(), Some(value.as_slice()))), Sync::Disk).unwrap();
-        }
-        drop(engine);
-        let records = folder.join("records");
-        let entry = crate::storage::engine::high_water::HighWater::open(&records).unwrap().entry();
-        let journal = records.join("1.jnl");
-        let bytes = std::fs::read(&journal).unwrap();
-        let end = bytes.iter().rposition(|byte| *byte != 0).unwrap() + 1;
-        std::fs::write(&journal, &bytes[..end]).unwrap();
-        (bytes[..end].to_vec(), entry)
+        let values: Vec<_> = (0..10).map(|n| [n; 200]).collect();
+        journalled(folder, &values.iter().map(|value| vec![(&b"K"[..], Some(&value[..]))]).collect::<Vec<_>>())
     }
 
     fn starts(bytes: &[u8], store: u64) -> Vec<usize> {
@@ -418,34 +408,24 @@ mod tests {
     #[test]
     fn one_flipped_bit_costs_one_record_however_many_were_written_with_it() {
         let folder = tempfile::tempdir().unwrap();
-        let engine = open(EngineKind::Fjall, folder.path()).unwrap();
         let key = |n: usize| format!("K{n:03}").into_bytes();
         // Some are kept packed.
         let value = |n: usize| vec![b'a' + (n % 26) as u8; if n.is_multiple_of(10) { 9_000 } else { 9 }];
         let pairs: Vec<_> = (0..50).map(|n| (key(n), value(n))).collect();
         let all = || pairs.iter().map(|(key, value)| (key.as_slice(), Some(value.as_slice())));
-        // Those of a partition's log stand together, under a checksum of their own.
-        let recent = (b"L\0\0event".as_slice(), Some(b"K".as_slice()));
-        engine.write(&mut all().chain([recent]), Sync::Disk).unwrap();
-        engine.write(&mut (40..50).map(|n| (pairs[n].0.as_slice(), None)), Sync::Disk).unwrap();
-        drop(engine);
-        let records = folder.path().join("records");
-        let entry = crate::storage::engine::high_water::HighWater::open(&records).unwrap().entry();
+        let removals = pairs[40..].iter().map(|(key, _)| (key.as_slice(), None)).collect();
+        let (bytes, entry) = journalled(folder.path(), &[all().collect(), removals]);
+        let (records, whole) = (folder.path().join("records"), (0..40).collect::<Vec<_>>());
         let journal = records.join("1.jnl");
-        let bytes = std::fs::read(&journal).unwrap();
-        let last = (0..).find_map(|n| batch_at(&bytes, n, entry.store).filter(|batch| batch.note.number == 2));
-        let (bytes, whole) = (&bytes[..last.unwrap().end], (0..40).collect::<Vec<_>>());
         for at in (0..bytes.len()).step_by(17) {
-            let mut flipped = bytes.to_vec();
+            let mut flipped = bytes.clone();
             flipped[at] ^= 1 << (at % 8);
             std::fs::write(&journal, flipped).unwrap();
             let (into, mut loss) = (tempfile::tempdir().unwrap(), Loss::default());
-            let (old, _) =
-                crate::storage::engine::fjall::rescue::open_readable(&records, into.path(), &entry, &mut loss).unwrap();
+            let (old, _) = open_readable(&records, into.path(), &entry, &mut loss).unwrap();
             let left: Vec<usize> = (0..50).filter(|n| old.get(&key(*n)).unwrap().is_some()).collect();
             let lost: Vec<usize> = whole.iter().copied().filter(|n| !left.contains(n)).collect();
-            let lost_recent = usize::from(old.get(recent.0).unwrap().is_none());
-            assert!(lost.len() + lost_recent <= 1, "bit at {at} of {}: {lost:?} {loss}", bytes.len());
+            assert!(lost.len() <= 1, "bit at {at} of {}: {lost:?} {loss}", bytes.len());
             let back: Vec<usize> = left.iter().copied().filter(|n| *n >= 40).collect();
             let is_named = |n: &usize| loss.keys.contains(&key(*n)) || !loss.is_nothing();
             assert!(back.iter().chain(&lost).all(is_named), "bit at {at}: {lost:?} lost, {back:?} back, {loss:?}");
@@ -456,22 +436,14 @@ mod tests {
     #[test]
     fn the_only_batch_of_a_journal_was_not_torn_if_it_is_owed() {
         let folder = tempfile::tempdir().unwrap();
-        let engine = open(EngineKind::Fjall, folder.path()).unwrap();
-        engine
-            .write(&mut [(b"K".as_slice(), Some(b"v".as_slice())), (b"Ka", Some(b"w"))].into_iter(), Sync::Disk)
-            .unwrap();
-        drop(engine);
-        let records = folder.path().join("records");
-        let entry = crate::storage::engine::high_water::HighWater::open(&records).unwrap().entry();
-        let journal = records.join("1.jnl");
-        let mut bytes = std::fs::read(&journal).unwrap();
+        let (mut bytes, entry) = journalled(folder.path(), &[vec![(b"K", Some(b"v")), (b"Ka", Some(b"w"))]]);
+        let (records, journal) = (folder.path().join("records"), folder.path().join("records/1.jnl"));
         let at = bytes.iter().position(|byte| *byte == b'w').unwrap();
         bytes[at] ^= 1;
         std::fs::write(&journal, bytes).unwrap();
         assert!(Journals::examine(&records, &entry).unwrap().damage(&entry).is_some());
         let (into, mut loss) = (tempfile::tempdir().unwrap(), Loss::default());
-        let (old, _) =
-            crate::storage::engine::fjall::rescue::open_readable(&records, into.path(), &entry, &mut loss).unwrap();
+        let (old, _) = open_readable(&records, into.path(), &entry, &mut loss).unwrap();
         assert_eq!((old.get(b"K").unwrap().is_some(), old.get(b"Ka").unwrap().is_some()), (true, false));
         let unwritten = Entry { written: 0, synced: 0, ..entry };
         assert!(
@@ -483,7 +455,7 @@ mod tests {
     #[test]
     fn what_was_never_written_is_no_damage() {
         let folder = tempfile::tempdir().unwrap();
-        drop(open_raw(EngineKind::Fjall, folder.path()).unwrap());
+        drop(Fjall::open(folder.path()).unwrap());
         let entry = Entry::default();
         assert!(Journals::examine(folder.path(), &entry).unwrap().damage(&entry).is_none());
     }

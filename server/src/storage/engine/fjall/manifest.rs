@@ -74,11 +74,12 @@ impl Manifest {
         Ok(tables)
     }
 
-    /// Writes a manifest of these tables that ignores their age. That suffices for scans, which read every table.
+    /// Writes a manifest of these tables, each with the offset of its sequence numbers. Their levels ignore their age,
+    /// which suffices for scans.
     ///
     /// # Errors
     /// If it cannot be written, or they are too many.
-    pub(crate) fn write(&self, tables: &[u64]) -> Result<(), EngineError> {
+    pub(crate) fn write(&self, tables: &[(u64, u64)]) -> Result<(), EngineError> {
         if tables.len() > LEVELS * RUNS {
             return Err(EngineError::Damaged(format!("its {} tables are too many for a new manifest", tables.len())));
         }
@@ -110,19 +111,19 @@ impl Manifest {
 }
 
 /// Each table in a run of its own.
-fn levels(tables: &[u64]) -> Vec<u8> {
+fn levels(tables: &[(u64, u64)]) -> Vec<u8> {
     let mut out = vec![LEVELS as u8];
     let mut levels = tables.chunks(RUNS);
     for _ in 0..LEVELS {
         let runs = levels.next().unwrap_or_default();
         out.push(runs.len() as u8);
-        for table in runs {
+        for (table, offset) in runs {
             out.extend(1_u32.to_le_bytes());
             out.extend(table.to_le_bytes());
             out.push(0);
             // fjall never checks a whole table's checksum: its blocks have their own.
             out.extend(0_u128.to_le_bytes());
-            out.extend(0_u64.to_le_bytes());
+            out.extend(offset.to_le_bytes());
         }
     }
     out

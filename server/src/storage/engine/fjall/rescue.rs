@@ -4,16 +4,18 @@
 //! keys are listed from each table and the journals separately ([`Tables`]), and then looked up one by one. A lookup
 //! tries the newest table first, so it either finds the latest record or fails on the damaged block.
 //!
-//! Journals lose their broken batches. An untrusted manifest is rebuilt from the table files. A table that does not
+//! Journals lose their broken batches. An untrusted manifest is rebuilt from the table files, each of which knows its
+//! age by its [`Note`]. A table that does not
 //! open, or has no index, is left out. fjall's own keyspace metadata never varies, so it is taken from a new database.
 
 use std::collections::BTreeSet;
 use std::ops::{Bound, ControlFlow};
 use std::path::{Path, PathBuf};
 
+use crate::storage::engine::batch_number::Note;
+use crate::storage::engine::fjall::Fjall;
 use crate::storage::engine::fjall::journal::Journals;
 use crate::storage::engine::fjall::manifest::Manifest;
-use crate::storage::engine::fjall::{Fjall, OnDamage};
 use crate::storage::engine::high_water::Entry;
 use crate::storage::engine::unreadable::remove;
 use crate::storage::engine::{EVERYTHING, Engine as _, EngineError, Loss, beside};
@@ -39,10 +41,10 @@ impl Tables {
     /// If the tables cannot be listed, or the probe cannot be removed.
     pub(crate) fn keys_within(&self, ranges: &[(Vec<u8>, Vec<u8>)]) -> Result<BTreeSet<Vec<u8>>, EngineError> {
         let mut keys = BTreeSet::new();
-        let tables = self.damaged.tables()?;
+        let tables: Vec<_> = self.damaged.tables()?.into_iter().map(|table| (table, 0)).collect();
         let each = tables.iter().map(|table| (std::slice::from_ref(table), None));
         for (tables, journals) in each.chain([(&[][..], Some(&self.journals))]) {
-            let opened = open_tables(&self.damaged, tables, journals, &self.probe, &mut |_| Ok(()));
+            let opened = open_tables(&self.damaged, tables, journals, &self.probe);
             let Ok(alone) = opened else { continue };
             for (from, upto) in ranges {
                 let range = (Bound::Excluded(from.as_slice()), Bound::Excluded(upto.as_slice()));
@@ -79,23 +81,20 @@ pub(crate) fn open_readable(
     journals.note_loss(loss);
     let damaged = Manifest::of(&path.join(KEYSPACE));
     let is_trusted = damaged.check(entry).is_ok();
-    let mut met = Vec::new();
     if is_trusted
-        && let Ok(opened) = open_as_it_is(&damaged, &journals, into, &mut |why| {
-            met.push(why.to_string());
-            Ok(())
-        })
+        && let Ok(opened) = open_as_it_is(&damaged, &journals, into)
         && is_readable(&opened)
     {
-        loss.other.extend(met);
         return Ok((opened, Some(Tables { damaged, journals, probe: beside(into, ".probe") })));
     }
     let (mut whole, probe) = (Vec::new(), beside(into, ".probe"));
     let tables = damaged.tables()?;
     for table in &tables {
-        // Its hot records are checked later, with all tables present.
-        match open_tables(&damaged, &[*table], None, &probe, &mut |_| Ok(())) {
-            Ok(alone) if is_readable(&alone) => whole.push(*table),
+        match open_tables(&damaged, &[(*table, 0)], None, &probe) {
+            Ok(alone) if is_readable(&alone) => {
+                let note = || Note::read(&alone).ok().flatten();
+                whole.push((*table, alone.lacks_sequence_numbers().then(note).flatten().map_or(0, |note| note.place)));
+            }
             _ => loss.other.push(format!("table {table} of {}, which cannot be read", tables.len())),
         }
     }
@@ -103,11 +102,7 @@ pub(crate) fn open_readable(
     if !is_trusted {
         loss.other.push("the manifest (what was removed shortly before may be back)".to_owned());
     }
-    let opened = open_tables(&damaged, &whole, Some(&journals), into, &mut |why| {
-        loss.other.push(why.to_string());
-        Ok(())
-    })?;
-    Ok((opened, None))
+    Ok((open_tables(&damaged, &whole, Some(&journals), into)?, None))
 }
 
 /// Returns whether it can be scanned from at least one end. A table with a damaged index stops every scan.
@@ -116,36 +111,30 @@ fn is_readable(opened: &Fjall) -> bool {
     opened.scan(EVERYTHING, &mut first).is_ok() || opened.scan_back(EVERYTHING, &mut first).is_ok()
 }
 
-fn open_as_it_is(
-    damaged: &Manifest,
-    journals: &Journals,
-    into: &Path,
-    on_damage: &mut OnDamage<'_>,
-) -> Result<Fjall, EngineError> {
+fn open_as_it_is(damaged: &Manifest, journals: &Journals, into: &Path) -> Result<Fjall, EngineError> {
     new_database(into)?;
     let keyspace = into.join(KEYSPACE);
     std::fs::remove_dir_all(&keyspace)?;
     copy_or_link(damaged.keyspace(), &keyspace)?;
     journals.write_whole(into)?;
-    Fjall::open_despite(into, on_damage)
+    Fjall::open(into)
 }
 
 fn open_tables(
     damaged: &Manifest,
-    tables: &[u64],
+    tables: &[(u64, u64)],
     journals: Option<&Journals>,
     into: &Path,
-    on_damage: &mut OnDamage<'_>,
 ) -> Result<Fjall, EngineError> {
     new_database(into)?;
     let new = Manifest::of(&into.join(KEYSPACE));
-    for table in tables {
+    for (table, _) in tables {
         let [from, to] = [damaged, &new].map(|manifest| manifest.keyspace().join("tables").join(table.to_string()));
         link(&from, &to)?;
     }
     new.write(tables)?;
     journals.map_or(Ok(()), |journals| journals.write_whole(into))?;
-    Fjall::open_despite(into, on_damage)
+    Fjall::open(into)
 }
 
 /// An empty database with no journal.

@@ -12,15 +12,12 @@ use xxhash_rust::xxh3::Xxh3;
 
 use crate::storage::engine::batch_number::{NOTE, Note};
 
-pub(in crate::storage::engine) const START: u8 = 1;
-pub(in crate::storage::engine) const ITEM: u8 = 2;
-pub(in crate::storage::engine) const END: u8 = 3;
-pub(in crate::storage::engine) const TRAILER: &[u8] = b"FJL\x03";
-/// The overhead of a batch and of each item.
-pub(in crate::storage::engine) const BATCH_BYTES: usize = 26;
-pub(in crate::storage::engine) const ITEM_BYTES: usize = 21;
+pub(super) const START: u8 = 1;
+pub(super) const ITEM: u8 = 2;
+pub(super) const END: u8 = 3;
+pub(super) const TRAILER: &[u8] = b"FJL\x03";
 /// The position of the sequence number in a batch. The items follow it.
-pub(in crate::storage::engine) const SEQNO: Range<usize> = 5..13;
+pub(super) const SEQNO: Range<usize> = 5..13;
 
 /// One whole batch.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -31,13 +28,13 @@ pub(super) struct Batch {
 }
 
 /// Takes bytes from the front.
-pub(in crate::storage::engine) struct Reader<'b> {
-    pub(in crate::storage::engine) bytes: &'b [u8],
-    pub(in crate::storage::engine) at: usize,
+pub(super) struct Reader<'b> {
+    pub(super) bytes: &'b [u8],
+    pub(super) at: usize,
 }
 
 impl<'b> Reader<'b> {
-    pub(in crate::storage::engine) fn take(&mut self, len: usize) -> Option<&'b [u8]> {
+    pub(super) fn take(&mut self, len: usize) -> Option<&'b [u8]> {
         let end = self.at.checked_add(len)?;
         let taken = self.bytes.get(self.at..end)?;
         self.at = end;
@@ -45,15 +42,15 @@ impl<'b> Reader<'b> {
     }
 
     /// A little-endian number of so many bytes.
-    pub(in crate::storage::engine) fn number(&mut self, len: usize) -> Option<u64> {
+    pub(super) fn number(&mut self, len: usize) -> Option<u64> {
         Some(self.take(len)?.iter().rev().fold(0, |number, byte| number << 8 | u64::from(*byte)))
     }
 
-    pub(in crate::storage::engine) fn len(&mut self, bytes: usize) -> Option<usize> {
+    pub(super) fn len(&mut self, bytes: usize) -> Option<usize> {
         usize::try_from(self.number(bytes)?).ok()
     }
 
-    pub(in crate::storage::engine) fn tag(&mut self, tag: u8) -> Option<()> {
+    pub(super) fn tag(&mut self, tag: u8) -> Option<()> {
         (self.number(1)? == u64::from(tag)).then_some(())
     }
 }

@@ -11,7 +11,7 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use crate::storage::engine::batch_number::{NOTE, Note};
 use crate::storage::engine::envelope;
-use crate::storage::engine::fjall::hot_records::{is_group, is_whole_group};
+use crate::storage::engine::fjall::groups::{is_group, is_whole_group};
 use crate::storage::engine::fjall::journal::format::{END, ITEM, Reader, SEQNO, START, TRAILER};
 
 /// The keyspace of the records. No other is written.

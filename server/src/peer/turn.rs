@@ -1,0 +1,115 @@
+//! Packs the messages of a worker's turn into few frames. Each frame costs an allocation, three checksums, a slot in two
+//! queues and several readings of the clock.
+
+use replica::{Capabilities, Message};
+
+use crate::peer::frame::{PeerFrame, TURN_MESSAGES, USUAL_BYTES, add, begin, end};
+use crate::peer::lane::{BULK_BYTES, Lane, Outgoing};
+
+/// Encodes messages for a node with these capabilities, and passes each frame to `send` with its lane. Messages keep
+/// their order within a lane, and each takes the lane that it would take alone.
+pub(super) fn pack<'m>(
+    messages: impl ExactSizeIterator<Item = &'m Message>,
+    theirs: Capabilities,
+    mut send: impl FnMut(Lane, Outgoing),
+) {
+    let capacity_bytes = (messages.len() * USUAL_BYTES / 2).clamp(USUAL_BYTES, BULK_BYTES);
+    let empty = || Outgoing { bytes: begin(&PeerFrame::Turn, capacity_bytes), ..Outgoing::default() };
+    let mut shared: Option<Outgoing> = None;
+    for message in messages.filter_map(|message| message.understood(theirs)) {
+        if theirs.has(Capabilities::TURNS) && !message.can_wait() && !message.is_bulk() {
+            let frame = shared.get_or_insert_with(empty);
+            let from = frame.bytes.len();
+            add(&mut frame.bytes, &message);
+            if frame.bytes.len() - from <= BULK_BYTES {
+                frame.count(&message);
+                let is_full = |frame: &mut Outgoing| frame.messages == TURN_MESSAGES || frame.bytes.len() > BULK_BYTES;
+                shared.take_if(is_full).into_iter().for_each(|frame| send(Lane::Requests, frame.ended()));
+                continue;
+            }
+            let mut alone =
+                Outgoing { bytes: [begin(&CORE, 0), frame.bytes.split_off(from)].concat(), ..Outgoing::default() };
+            frame.bytes.shrink_to(capacity_bytes);
+            alone.count(&message);
+            send(Lane::Bulk, alone.ended());
+            continue;
+        }
+        shared.take().filter(|frame| frame.messages > 0).into_iter().for_each(|it| send(Lane::Requests, it.ended()));
+        let mut alone = Outgoing { bytes: begin(&(CORE, &message), USUAL_BYTES), ..Outgoing::default() };
+        alone.count(&message);
+        send(
+            if message.is_bulk() || alone.bytes.len() > BULK_BYTES { Lane::Bulk } else { Lane::Requests },
+            alone.ended(),
+        );
+    }
+    shared.filter(|frame| frame.messages > 0).into_iter().for_each(|frame| send(Lane::Requests, frame.ended()));
+}
+
+/// The encoded variant [`PeerFrame::Core`], which a message follows.
+const CORE: u8 = 0;
+
+impl Outgoing {
+    fn count(&mut self, message: &Message) {
+        self.messages += 1;
+        self.timeout_ms = self.timeout_ms.into_iter().chain(message.timeout_ms()).min();
+    }
+
+    fn ended(self) -> Self {
+        Self { bytes: end(self.bytes), ..self }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use replica::{Operation, PartitionId, Request, Ticket, Write};
+
+    use super::*;
+    use crate::peer::frame::{Received, read};
+    use crate::peer::sequence::Sequence;
+
+    fn forward(ticket: u64, value_bytes: usize) -> Message {
+        let request = Request::new(PartitionId::of_slot(0), "key", Operation::Write(Write::Set(vec![1; value_bytes])));
+        Message::Forward(Ticket(ticket), Request { timeout_ms: Some(1_000 - ticket as u32), ..request })
+    }
+
+    /// Returns each frame's lane, timeout and decoded messages.
+    async fn frames(messages: &[Message], theirs: Capabilities) -> Vec<(Lane, Option<u64>, Vec<Message>)> {
+        let (mut packed, mut frames) = (Vec::new(), Vec::new());
+        pack(messages.iter(), theirs, |lane, frame| packed.push((lane, frame)));
+        for (lane, frame) in packed {
+            let read = read(&mut &frame.bytes[..], &mut Sequence::of_greeting(), || usize::MAX).await;
+            let Ok((Received::Messages(decoded), _)) = read else { panic!("a frame does not decode") };
+            assert_eq!(decoded.len(), frame.messages);
+            frames.push((lane, frame.timeout_ms, decoded));
+        }
+        frames
+    }
+
+    #[tokio::test]
+    async fn small_messages_share_frames_in_order_and_a_large_one_takes_the_bulk_lane() {
+        let mut small: Vec<Message> = (0..300).map(|ticket| forward(ticket, 10)).collect();
+        let large = forward(300, BULK_BYTES);
+        let all = [&small[..5], std::slice::from_ref(&large), &small[5..]].concat();
+        let rest = small.split_off(TURN_MESSAGES);
+        let expected = [
+            (Lane::Bulk, Some(700), vec![large]),
+            (Lane::Requests, Some(745), small),
+            (Lane::Requests, Some(701), rest),
+        ];
+        assert_eq!(frames(&all, Capabilities::OURS).await, expected);
+    }
+
+    #[tokio::test]
+    async fn a_node_of_the_first_release_gets_one_plain_frame_for_each_message() {
+        let (messages, mut sent) = ([forward(1, 10), forward(2, 10)], Vec::new());
+        pack(messages.iter(), Capabilities::default(), |_, frame| sent.push(frame.bytes));
+        assert_eq!(sent, messages.map(|message| crate::peer::frame::encode(&PeerFrame::Core(Box::new(message)))));
+    }
+
+    #[tokio::test]
+    async fn a_frame_with_too_many_messages_is_refused() {
+        let mut frame = begin(&PeerFrame::Turn, 0);
+        (0..=TURN_MESSAGES).for_each(|_| add(&mut frame, &forward(1, 0)));
+        assert!(read(&mut &end(frame)[..], &mut Sequence::of_greeting(), || usize::MAX).await.is_err());
+    }
+}

@@ -1,0 +1,108 @@
+//! The checkpoint thread, and the policy for asking the workers for checkpoints.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::sync::mpsc::{Sender, channel};
+use std::time::{Duration, Instant};
+
+use crate::storage::disk::{Frozen, stop};
+use crate::storage::engine::log::Pin;
+use crate::storage::engine::log::format::Frame;
+use crate::storage::engine::logged::{LOG_BYTES, Logged};
+use crate::storage::engine::{Edits, EngineError, Sync};
+
+/// While generations of this size wait for their checkpoints, the log takes no more. That slows the writers down.
+const QUEUED_BYTES: usize = 128 * 1024 * 1024;
+
+/// A log of this size is checkpointed once nothing was written for `QUIET_TIME`, which shortens the next start.
+const QUIET_LOG_BYTES: u64 = 4 * 1024 * 1024;
+const QUIET_TIME: Duration = Duration::from_secs(10);
+
+/// The time that workers have to follow a request. They look at least once per tick.
+const REQUEST_TIME: Duration = Duration::from_millis(500);
+
+/// The disk thread's handle to the log and the checkpoint thread.
+pub(super) struct Checkpointer {
+    records: Arc<Logged>,
+    /// The first batch of each worker's current generation.
+    pins: BTreeMap<usize, Pin>,
+    queue: Sender<(Arc<Frozen>, Option<Pin>)>,
+    /// The size of the generations in the queue, plus one for each.
+    queued_bytes: Arc<AtomicUsize>,
+    requests: Arc<AtomicU64>,
+    requested_at: Instant,
+    written_at: Instant,
+}
+
+impl Checkpointer {
+    /// Starts the thread. Workers freeze their generations whenever `requests` changes.
+    pub(super) fn start(records: Arc<Logged>, requests: Arc<AtomicU64>) -> std::io::Result<Self> {
+        let (queue, generations) = channel::<(Arc<Frozen>, Option<Pin>)>();
+        let queued_bytes = Arc::<AtomicUsize>::default();
+        let (engine, queued) = (Arc::clone(&records), Arc::clone(&queued_bytes));
+        std::thread::Builder::new().name("checkpoint".to_owned()).spawn(move || {
+            for (frozen, pin) in generations {
+                engine.checkpoint(&frozen.generation, pin).unwrap_or_else(|why| stop(&why));
+                frozen.is_stored.store(true, Ordering::Release);
+                queued.fetch_sub(frozen.generation.bytes() + 1, Ordering::Relaxed);
+            }
+        })?;
+        let (pins, now) = (BTreeMap::new(), Instant::now());
+        let mut this = Self { records, pins, queue, queued_bytes, requests, requested_at: now, written_at: now };
+        if this.records.log_bytes() > QUIET_LOG_BYTES {
+            // The replayed changes are in memory until then.
+            this.request();
+        }
+        Ok(this)
+    }
+
+    /// Logs the frames of these workers and the node's own edits as one batch.
+    pub(super) fn append(
+        &mut self,
+        workers: impl Iterator<Item = usize>,
+        frames: Vec<Frame>,
+        own: &mut Edits<'_>,
+        sync: Sync,
+    ) -> Result<(), EngineError> {
+        for worker in workers {
+            self.pins.entry(worker).or_insert_with(|| self.records.pin());
+            self.written_at = Instant::now();
+        }
+        self.records.append(frames, own, sync)
+    }
+
+    /// Queues the checkpoint of a worker's generation, all of whose frames are logged.
+    pub(super) fn checkpoint(&mut self, worker: usize, frozen: Arc<Frozen>) {
+        while self.queued_bytes.load(Ordering::Relaxed) > QUEUED_BYTES {
+            std::thread::sleep(Duration::from_millis(1));
+        }
+        let pin = self.pins.remove(&worker);
+        self.enqueue(frozen, pin);
+    }
+
+    fn enqueue(&self, frozen: Arc<Frozen>, pin: Option<Pin>) {
+        self.queued_bytes.fetch_add(frozen.generation.bytes() + 1, Ordering::Relaxed);
+        // The thread exits only with the process.
+        let _ = self.queue.send((frozen, pin));
+    }
+
+    /// Asks for checkpoints if the log is long, and none is under way.
+    pub(super) fn bound_log(&mut self) {
+        let limit = if self.written_at.elapsed() > QUIET_TIME { QUIET_LOG_BYTES } else { LOG_BYTES };
+        if self.queued_bytes.load(Ordering::Relaxed) == 0
+            && self.requested_at.elapsed() > REQUEST_TIME
+            && self.records.log_bytes() > limit
+        {
+            self.request();
+        }
+    }
+
+    fn request(&mut self) {
+        self.requested_at = Instant::now();
+        self.requests.fetch_add(1, Ordering::Relaxed);
+        if self.pins.is_empty() {
+            self.enqueue(Arc::default(), None);
+        }
+    }
+}

@@ -1,0 +1,235 @@
+//! The write-ahead log: numbered batches of changes, in segment files beside the engine's own.
+//!
+//! A segment is deleted once the engine's checkpoint covers all its batches. A writer that still has changes in memory
+//! holds a [`Pin`], which keeps the checkpoint's number below its first batch.
+
+pub(crate) mod format;
+pub(super) mod replay;
+
+use std::fs::File;
+use std::io;
+use std::os::unix::fs::FileExt as _;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Weak};
+
+use crate::storage::engine::high_water::HighWater;
+use crate::storage::engine::log::format::{Frame, Item, items};
+use crate::storage::engine::log::replay::{Replayed, replay};
+use crate::storage::engine::{EngineError, Sync};
+use crate::storage::generation::Generation;
+
+/// The size from which the next batch starts a new segment.
+const SEGMENT_BYTES: u64 = 32 * 1024 * 1024;
+
+/// Small synced batches are written over this many zeros. A sync that extends the file also commits the file system's
+/// journal, which about doubles its time.
+const ZEROS_BYTES: u64 = 256 * 1024;
+/// Zeros are written a page at a time. Linux caches a larger write as one unit, and any change dirties all of it.
+static PAGE: [u8; 4096] = [0; 4096];
+
+/// One file of the log.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Segment {
+    /// The number of its first batch.
+    pub(super) first: u64,
+    /// The id of its store. It is in the file's name, so that a repair needs no other file.
+    store: u64,
+    /// The length of its batches.
+    bytes: u64,
+}
+
+impl Segment {
+    /// Lists the segments in order, without their lengths.
+    pub(super) fn all_in(folder: &Path) -> io::Result<Vec<Self>> {
+        let named = |name: &str| {
+            let (first, store) = name.strip_suffix(".log")?.split_once('-')?;
+            let first = first.parse().ok().filter(|first| *first > 0)?;
+            Some(Self { first, store: u64::from_str_radix(store, 16).ok()?, bytes: 0 })
+        };
+        let mut segments = Vec::new();
+        for entry in std::fs::read_dir(folder)? {
+            segments.extend(entry?.file_name().to_str().and_then(named));
+        }
+        segments.sort_unstable();
+        Ok(segments)
+    }
+
+    fn path(&self, folder: &Path) -> PathBuf {
+        folder.join(format!("{:020}-{:016x}.log", self.first, self.store))
+    }
+
+    fn seed(&self) -> u64 {
+        self.store ^ self.first.rotate_left(40)
+    }
+
+    fn create(&self, folder: &Path) -> io::Result<File> {
+        let file = File::create(self.path(folder))?;
+        File::open(folder)?.sync_all().map(|()| file)
+    }
+
+    /// Cuts a torn last write off, and keeps it beside the segment.
+    fn cut(&self, folder: &Path) -> io::Result<File> {
+        let path = self.path(folder);
+        let file = File::options().read(true).write(true).open(&path)?;
+        let mut rest = vec![0; file.metadata()?.len().saturating_sub(self.bytes) as usize];
+        file.read_exact_at(&mut rest, self.bytes)?;
+        if let Some(last) = rest.iter().rposition(|byte| *byte != 0) {
+            let kept = path.with_extension(format!("torn-{}", self.bytes));
+            std::fs::write(&kept, &rest[..=last])?;
+            tracing::warn!(
+                "the log's last write was torn and never acknowledged: its {} bytes were cut off and saved in {}",
+                last + 1,
+                kept.display()
+            );
+        }
+        file.set_len(self.bytes)?;
+        file.sync_all().map(|()| file)
+    }
+
+    /// Verifies the batches that it had when it was listed. Later ones may be half written.
+    ///
+    /// # Errors
+    /// [`EngineError::Damaged`] if one is unreadable or missing.
+    pub(super) fn verify(&self, folder: &Path) -> Result<usize, EngineError> {
+        let path = self.path(folder);
+        let damaged = || EngineError::Damaged(format!("{} cannot be read", path.display()));
+        let bytes = match std::fs::read(&path) {
+            Err(why) if why.kind() == io::ErrorKind::NotFound => return Err(damaged()),
+            read => read?,
+        };
+        let bytes = bytes.get(..self.bytes as usize).ok_or_else(damaged)?;
+        let intact = items(bytes, self.seed()).take_while(|(item, _)| !matches!(item, Item::Unreadable(_)));
+        if intact.last().map_or(0, |(_, end)| end) == bytes.len() { Ok(bytes.len()) } else { Err(damaged()) }
+    }
+}
+
+/// Keeps the batches from one on in the log, until it is dropped.
+#[derive(Debug)]
+pub(crate) struct Pin(#[expect(dead_code, reason = "the log watches it until it is dropped")] Arc<u64>);
+
+/// The open log.
+pub(super) struct Log {
+    folder: PathBuf,
+    ledger: Arc<HighWater>,
+    /// The full segments, oldest first.
+    full: Vec<Segment>,
+    active: Segment,
+    file: File,
+    /// The end of the zeros ahead of the active segment's batches.
+    zeroed_bytes: u64,
+    last: u64,
+    synced: u64,
+    pins: Vec<Weak<u64>>,
+}
+
+impl Log {
+    /// Opens the log, and returns it with the changes after the checkpoint.
+    ///
+    /// # Errors
+    /// [`EngineError::Damaged`] if a batch up to `owed` is missing. No file is changed then.
+    pub(super) fn open(
+        folder: &Path,
+        ledger: Arc<HighWater>,
+        (checkpointed, owed): (u64, u64),
+    ) -> Result<(Self, Generation), EngineError> {
+        let store = ledger.entry().store;
+        let Replayed { segments: mut full, changes, last } = replay(folder, store, checkpointed, owed)?;
+        let (active, file) = match full.pop() {
+            Some(active) => (active, active.cut(folder)?),
+            None => {
+                let active = Segment { first: last + 1, store, bytes: 0 };
+                (active, active.create(folder)?)
+            }
+        };
+        ledger.begin(last)?;
+        let (folder, pins) = (folder.to_owned(), Vec::new());
+        Ok((Self { folder, ledger, full, active, file, zeroed_bytes: 0, last, synced: last, pins }, changes))
+    }
+
+    /// Lists the segments.
+    pub(super) fn segments(&self) -> Vec<Segment> {
+        self.full.iter().copied().chain([self.active]).collect()
+    }
+
+    /// Returns the size of all segments.
+    pub(super) fn bytes(&self) -> u64 {
+        self.active.bytes + self.full.iter().map(|segment| segment.bytes).sum::<u64>()
+    }
+
+    /// Pins the batches from the next one on.
+    pub(super) fn pin(&mut self) -> Pin {
+        let first = Arc::new(self.last + 1);
+        self.pins.push(Arc::downgrade(&first));
+        Pin(first)
+    }
+
+    /// Returns the last batch before all pinned ones.
+    pub(super) fn unpinned(&mut self) -> u64 {
+        self.pins.retain(|pin| pin.strong_count() > 0);
+        self.pins.iter().filter_map(Weak::upgrade).map(|first| *first - 1).fold(self.last, u64::min)
+    }
+
+    /// Appends frames as one atomic batch.
+    pub(super) fn append(&mut self, mut frames: Vec<Frame>, sync: Sync) -> io::Result<()> {
+        if self.active.bytes >= SEGMENT_BYTES {
+            self.start_segment()?;
+        }
+        let mut ending = frames.pop().unwrap_or_default();
+        ending.commit(self.last + 1, self.synced);
+        frames.push(ending);
+        let end = self.active.bytes + frames.iter().map(|frame| frame.bytes() as u64).sum::<u64>();
+        for mut frame in frames {
+            self.file.write_all_at(frame.seal(self.active.seed(), self.active.bytes), self.active.bytes)?;
+            self.active.bytes += frame.bytes() as u64;
+            if sync == Sync::Disk && self.active.bytes == end && (frame.bytes() as u64) < ZEROS_BYTES / 2 {
+                self.write_zeros_ahead();
+            }
+        }
+        self.last += 1;
+        if sync == Sync::Disk { self.sync() } else { self.ledger.change(|entry| entry.written = self.last) }
+    }
+
+    fn write_zeros_ahead(&mut self) {
+        if self.active.bytes >= self.zeroed_bytes {
+            let from = self.active.bytes.next_multiple_of(PAGE.len() as u64);
+            self.zeroed_bytes = from + ZEROS_BYTES;
+            // A failure only costs speed. If the disk is full, a batch reports it.
+            let _ = (from..self.zeroed_bytes).step_by(PAGE.len()).try_for_each(|at| self.file.write_all_at(&PAGE, at));
+        }
+    }
+
+    /// Syncs all batches to disk.
+    pub(super) fn sync(&mut self) -> io::Result<()> {
+        if self.synced < self.last {
+            self.file.sync_data()?;
+            self.synced = self.last;
+            self.ledger.change(|entry| (entry.written, entry.synced) = (self.last, self.last))?;
+        }
+        Ok(())
+    }
+
+    /// Syncs the active segment and starts another, unless it is empty.
+    pub(super) fn start_segment(&mut self) -> io::Result<()> {
+        if self.active.first <= self.last {
+            self.sync()?;
+            self.file.set_len(self.active.bytes)?;
+            let next = Segment { first: self.last + 1, bytes: 0, ..self.active };
+            (self.file, self.zeroed_bytes) = (next.create(&self.folder)?, 0);
+            self.full.push(std::mem::replace(&mut self.active, next));
+        }
+        Ok(())
+    }
+
+    /// Forgets the segments that a checkpoint covers, and returns the number of the first batch that stays.
+    pub(super) fn release(&mut self, checkpointed: u64) -> u64 {
+        let covered = self.segments().iter().skip(1).take_while(|next| next.first <= checkpointed + 1).count();
+        self.full.drain(..covered);
+        self.full.first().unwrap_or(&self.active).first
+    }
+}
+
+/// Deletes the segments that start before a batch.
+pub(super) fn delete_before(folder: &Path, first: u64) -> io::Result<()> {
+    let mut earlier = Segment::all_in(folder)?.into_iter().take_while(|segment| segment.first < first);
+    earlier.try_for_each(|segment| std::fs::remove_file(segment.path(folder)))
+}

@@ -1,0 +1,121 @@
+//! Reads the log at a start: replays it, tells a torn last write from damage, and salvages a damaged one.
+//!
+//! A broken batch is a torn write only if it is in the last segment, no acknowledged write is lost with it, and no later
+//! batch says that it was synced. Everything else is damage.
+
+use std::path::Path;
+
+use crate::storage::engine::batch_number::Missing;
+use crate::storage::engine::log::Segment;
+use crate::storage::engine::log::format::{Change, Item, items};
+use crate::storage::engine::unreadable::read_through;
+use crate::storage::engine::{EngineError, Loss, Wanted};
+use crate::storage::generation::Generation;
+
+/// The intact part of a log.
+pub(super) struct Replayed {
+    /// The segments that are still needed, each with the length of its intact batches.
+    pub(super) segments: Vec<Segment>,
+    /// The changes after the checkpoint.
+    pub(super) changes: Generation,
+    /// The number of the last batch.
+    pub(super) last: u64,
+}
+
+/// Lists the segments, without those that the checkpoint covers.
+fn needed(folder: &Path, checkpointed: u64) -> Result<Vec<Segment>, EngineError> {
+    let mut segments = Segment::all_in(folder)?;
+    let covered = segments.iter().skip(1).take_while(|next| next.first <= checkpointed + 1).count();
+    Ok(segments.split_off(covered))
+}
+
+/// Replays the batches after `checkpointed`. It changes no file.
+///
+/// # Errors
+/// [`EngineError::Damaged`] if a batch up to `owed`, or before another that was synced, is missing.
+pub(super) fn replay(folder: &Path, store: u64, checkpointed: u64, mut owed: u64) -> Result<Replayed, EngineError> {
+    let (mut segments, mut changes, mut last) = (needed(folder, checkpointed)?, Generation::default(), checkpointed);
+    for segment in &mut segments {
+        // A segment is synced before the next is created.
+        owed = owed.max(segment.first - 1);
+        let (bytes, is_readable) = read_through(&segment.path(folder))?;
+        if !is_readable || segment.store != store {
+            return Err(EngineError::Damaged(format!("{} cannot be read", segment.path(folder).display())));
+        }
+        let (mut batch, mut is_intact) = (Vec::<Change<'_>>::new(), true);
+        for (item, end) in items(&bytes, segment.seed()) {
+            match item {
+                Item::Change(change) => batch.push(change),
+                Item::Unreadable(_) => is_intact = false,
+                Item::Commit { number, synced } => {
+                    owed = owed.max(synced);
+                    if is_intact && number == last + 1 {
+                        batch.iter().for_each(|change| change.apply(&mut changes));
+                        last = number;
+                    }
+                    if number <= last {
+                        segment.bytes = end as u64;
+                    }
+                    batch.clear();
+                    is_intact = true;
+                }
+            }
+        }
+    }
+    if last < owed {
+        let why = format!("the log is intact up to batch {last}, but batch {owed} was written");
+        return Err(EngineError::Damaged(why));
+    }
+    Ok(Replayed { segments, changes, last })
+}
+
+/// Adds every intact and wanted change after `checkpointed` to `changes`, and the rest to `loss`. If the checkpoint is
+/// unknown, it reads all segments.
+///
+/// # Errors
+/// If a file cannot be read at all.
+pub(in crate::storage::engine) fn salvage(
+    folder: &Path,
+    (checkpointed, owed): (Option<u64>, u64),
+    wanted: &Wanted<'_>,
+    changes: &mut Generation,
+    loss: &mut Loss,
+) -> Result<(), EngineError> {
+    let segments = needed(folder, checkpointed.unwrap_or(0))?;
+    let checkpointed = checkpointed.or(segments.first().map(|segment| segment.first - 1)).unwrap_or(0);
+    let mut last = checkpointed;
+    for segment in segments {
+        let (bytes, _) = read_through(&segment.path(folder))?;
+        let mut batch = Vec::new();
+        for (item, _) in items(&bytes, segment.seed()) {
+            let Item::Commit { number, .. } = item else {
+                batch.push(item);
+                continue;
+            };
+            if number > last + 1 {
+                loss.other.push(format!("all or part of {} of the log", Missing::between(last, number - 1)));
+            }
+            if number > checkpointed {
+                keep(&batch, wanted, changes, loss);
+            }
+            batch.clear();
+            last = last.max(number);
+        }
+        keep(&batch, wanted, changes, loss);
+    }
+    if last < owed {
+        loss.other.push(format!("all or part of {} at the end", Missing::between(last, owed)));
+    }
+    Ok(())
+}
+
+fn keep(batch: &[Item<'_>], wanted: &Wanted<'_>, changes: &mut Generation, loss: &mut Loss) {
+    for item in batch {
+        match item {
+            Item::Change(Change::Edit((key, _))) if !wanted(key) => {}
+            Item::Change(change) => change.apply(changes),
+            Item::Unreadable(key) => loss.add_record(key),
+            Item::Commit { .. } => {}
+        }
+    }
+}

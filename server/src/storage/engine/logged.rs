@@ -1,0 +1,223 @@
+//! An engine behind a write-ahead log. The engine holds a checkpoint, and the log every change since.
+//!
+//! There are two ways to write. [`Engine::write`] logs a batch and keeps it readable here. A worker keeps its own changes
+//! readable: it only [appends](Logged::append) them, and later hands its generation over for a
+//! [checkpoint](Logged::checkpoint).
+//!
+//! Workers checkpoint independently, so the engine may be ahead of the number that it records. That is harmless, because
+//! the log is synced before each checkpoint, and replaying a change sets a record to a value regardless of its old one.
+
+use std::ops::Bound::{Excluded, Included, Unbounded};
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
+
+use crate::storage::engine::checked::Checked;
+use crate::storage::engine::checkpoint::{CHUNK_BYTES, write_all_but_last};
+use crate::storage::engine::high_water::HighWater;
+use crate::storage::engine::log::format::{Change, Frame};
+use crate::storage::engine::log::{Log, Pin, delete_before};
+use crate::storage::engine::long_keys::LongKeys;
+use crate::storage::engine::{Edits, Engine, EngineError, KeyRange, Pace, Sync, VisitRecord, scan_span};
+use crate::storage::generation::{self, Direction, Generation, Origin};
+
+/// The size of the log at which a checkpoint is due. A start reads this much.
+pub(crate) const LOG_BYTES: u64 = 128 * 1024 * 1024;
+
+/// The records of a data directory.
+pub(crate) struct Logged {
+    folder: PathBuf,
+    checked: Arc<Checked>,
+    /// `checked`, for keys of any length.
+    tables: Arc<dyn Engine>,
+    log: Mutex<Log>,
+    /// The changes that were replayed or came through [`Engine::write`]: the latest, and those being checkpointed.
+    recent: RwLock<[Arc<Generation>; 2]>,
+    /// Held during a checkpoint.
+    checkpointing: Mutex<()>,
+}
+
+impl Logged {
+    /// Replays the log above an engine.
+    ///
+    /// # Errors
+    /// [`EngineError::Damaged`] if a batch that the ledger or the engine knows of is missing.
+    pub(super) fn open(checked: Checked, ledger: Arc<HighWater>, folder: &Path) -> Result<Self, EngineError> {
+        let (note, checked) = (checked.note(), Arc::new(checked));
+        let owed = ledger.entry().owed().max(note.synced);
+        let (log, changes) = Log::open(folder, ledger, (note.number, owed))?;
+        Ok(Self {
+            folder: folder.to_owned(),
+            tables: LongKeys::over(Arc::clone(&checked) as Arc<dyn Engine>),
+            checked,
+            log: Mutex::new(log),
+            recent: RwLock::new([Arc::new(changes), Arc::default()]),
+            checkpointing: Mutex::new(()),
+        })
+    }
+
+    /// Returns the engine, whose keys have a limited length.
+    pub(super) fn checked(&self) -> &Checked {
+        &self.checked
+    }
+
+    fn log(&self) -> MutexGuard<'_, Log> {
+        self.log.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn change_recent<T>(&self, change: impl FnOnce(&mut [Arc<Generation>; 2]) -> T) -> T {
+        change(&mut self.recent.write().unwrap_or_else(PoisonError::into_inner))
+    }
+
+    fn failed(&self, error: std::io::Error) -> EngineError {
+        self.checked.explained(error.into())
+    }
+
+    /// Returns the size of the log.
+    pub(crate) fn log_bytes(&self) -> u64 {
+        self.log().bytes()
+    }
+
+    /// Keeps the batches from the next one on in the log.
+    pub(crate) fn pin(&self) -> Pin {
+        self.log().pin()
+    }
+
+    /// Logs frames and `own` edits as one batch. Only `own` become readable here. The authors of the frames must hold pins.
+    ///
+    /// # Errors
+    /// As [`Engine::write`].
+    pub(crate) fn append(&self, mut frames: Vec<Frame>, own: &mut Edits<'_>, sync: Sync) -> Result<(), EngineError> {
+        let own: Vec<_> = own.collect();
+        if !own.is_empty() {
+            let mut frame = Frame::default();
+            own.iter().for_each(|edit| frame.push(Change::Edit(*edit)));
+            frames.push(frame);
+        }
+        let mut log = self.log();
+        log.append(frames, sync).map_err(|error| self.failed(error))?;
+        if !own.is_empty() {
+            self.change_recent(|[latest, _]| {
+                let latest = Arc::make_mut(latest);
+                own.into_iter().for_each(|edit| latest.put(edit, Origin::Edited));
+            });
+        }
+        Ok(())
+    }
+
+    /// Writes the recent changes and then a generation to the engine, and deletes the segments that are no longer
+    /// needed. `pin` is that of the generation's first batch.
+    ///
+    /// # Errors
+    /// As [`Engine::write`].
+    pub(crate) fn checkpoint(&self, generation: &Generation, pin: Option<Pin>) -> Result<(), EngineError> {
+        let _only_one = self.checkpointing.lock().unwrap_or_else(PoisonError::into_inner);
+        drop(pin);
+        let (covered, recent) = {
+            let mut log = self.log();
+            log.start_segment().map_err(|error| self.failed(error))?;
+            let frozen = self.change_recent(|[latest, frozen]| {
+                // After a failed checkpoint, its changes are still to be written.
+                if frozen.is_edited() {
+                    return Err(EngineError::Failed("an earlier checkpoint failed".to_owned()));
+                }
+                *frozen = std::mem::take(latest);
+                Ok(Arc::clone(frozen))
+            })?;
+            (log.unpinned(), frozen)
+        };
+        let mut last = write_all_but_last(&recent, self.tables.as_ref())?;
+        if generation.is_edited() {
+            // The generation's changes are later, and its purge must find these records.
+            if !last.is_empty() {
+                self.tables.write(&mut last.drain(..), Sync::Disk)?;
+            }
+            last = write_all_but_last(generation, self.tables.as_ref())?;
+        }
+        self.checked.cover(covered);
+        self.tables.write(&mut last.into_iter(), Sync::Disk)?;
+        self.change_recent(|[_, frozen]| *frozen = Arc::default());
+        let first = self.log().release(covered);
+        delete_before(&self.folder, first).map_err(|error| self.failed(error))
+    }
+
+    fn walk(&self, range: KeyRange<'_>, direction: Direction, visit: &mut VisitRecord<'_>) -> Result<(), EngineError> {
+        let after = |key: &[u8]| [key, &[0]].concat();
+        let (from, end) = match range {
+            (Included(from), end) => (from.to_vec(), end),
+            (Excluded(from), end) => (after(from), end),
+            (Unbounded, end) => (Vec::new(), end),
+        };
+        let end = match end {
+            Included(end) => Some(after(end)),
+            Excluded(end) => Some(end.to_vec()),
+            Unbounded => None,
+        };
+        let [latest, frozen] = self.recent.read().unwrap_or_else(PoisonError::into_inner).clone();
+        let below = |span: generation::Span<'_>, visit: &mut VisitRecord<'_>| {
+            scan_span(self.tables.as_ref(), span, direction, visit)
+        };
+        generation::scan(&[&latest, &frozen], (&from, end.as_deref()), direction, &below, visit)
+    }
+}
+
+impl Engine for Logged {
+    fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, EngineError> {
+        let recent = self.recent.read().unwrap_or_else(PoisonError::into_inner);
+        if let Some(known) = recent.iter().find_map(|generation| generation.get(key)) {
+            return Ok(known.map(<[u8]>::to_vec));
+        }
+        drop(recent);
+        self.tables.get(key)
+    }
+
+    fn scan(&self, range: KeyRange<'_>, visit: &mut VisitRecord<'_>) -> Result<(), EngineError> {
+        self.walk(range, Direction::Ascending, visit)
+    }
+
+    fn scan_back(&self, range: KeyRange<'_>, visit: &mut VisitRecord<'_>) -> Result<(), EngineError> {
+        self.walk(range, Direction::Descending, visit)
+    }
+
+    fn write(&self, edits: &mut Edits<'_>, sync: Sync) -> Result<(), EngineError> {
+        self.append(Vec::new(), edits, sync)?;
+        let is_due = self.change_recent(|[latest, _]| latest.bytes()) > CHUNK_BYTES || self.log_bytes() > LOG_BYTES;
+        if is_due { self.flush() } else { Ok(()) }
+    }
+
+    fn sync(&self) -> Result<(), EngineError> {
+        self.log().sync().map_err(|error| self.failed(error))
+    }
+
+    fn wants_syncs(&self) -> bool {
+        false
+    }
+
+    fn scrub(&self, pace: &mut Pace<'_>) -> Result<(), EngineError> {
+        let segments = self.log().segments();
+        for segment in segments {
+            match segment.verify(&self.folder) {
+                Ok(bytes) => pace(bytes),
+                // A checkpoint has deleted it meanwhile.
+                Err(_) if self.log().segments().iter().all(|kept| kept.first != segment.first) => {}
+                Err(error) => return Err(self.checked.noted(error)),
+            }
+        }
+        self.tables.scrub(pace)
+    }
+
+    fn table_bytes(&self) -> Option<u64> {
+        self.tables.table_bytes()
+    }
+
+    fn compact(&self) -> Result<(), EngineError> {
+        self.flush().and_then(|()| self.tables.compact())
+    }
+
+    fn flush(&self) -> Result<(), EngineError> {
+        self.checkpoint(&Generation::default(), None)
+    }
+
+    fn has_met_damage(&self) -> bool {
+        self.tables.has_met_damage()
+    }
+}
