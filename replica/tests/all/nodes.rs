@@ -5,6 +5,7 @@ mod clocks;
 mod deadlines;
 mod entropy;
 mod hedged;
+mod large_keys;
 mod orders;
 mod passed_on;
 mod procedures;

@@ -1,11 +1,13 @@
-//! Costs that should follow the work: queues with a long history, commands on large keys, and disk after a flush.
+//! Costs that should follow the work: queues with a long history, commands on large keys, disk after a flush,
+//! and data beyond the memory budget.
 
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use crate::servers::{Client, Server, cpu_seconds, dotted, redis};
-use crate::{Chosen, REDIS_PORT, verdict};
+use crate::load::Load;
+use crate::servers::{Client, Server, cpu_seconds, dotted, redis, resident_mb, words};
+use crate::{Chosen, REDIS_PORT, verdict, wait_until_quiet};
 
 const ELEMENTS: usize = 1_000_000;
 /// The commands that fill a key: `#` stands for a number.
@@ -39,8 +41,11 @@ pub(crate) fn run(chosen: &Chosen, directory: &Path) {
         [(ours, port), (redis(&directory.join("redis"), "everysec", REDIS_PORT), REDIS_PORT)]
     };
     for (kind, job) in QUEUES.into_iter().filter(|(kind, _)| chosen.has(&format!("costs-queue-{kind}"))) {
-        let [ours, theirs] = start(kind).map(|(server, port)| queue(&server, port, job));
-        for (when, ours, theirs) in [("first", ours.0, theirs.0), ("last", ours.1, theirs.1)] {
+        let [ours, theirs] = start(kind).map(|(server, port)| queue::<10>(&server, port, job));
+        let restarted = start(kind).map(|(server, port)| queue::<1>(&server, port, job)[0]);
+        for (when, [ours, theirs]) in
+            [("first", [ours[0], theirs[0]]), ("last", [ours[9], theirs[9]]), ("restarted", restarted)]
+        {
             println!("costs-queue-{kind}-{when}\t{ours:.1} us\t{theirs:.1} us\t{:.2}", ours / theirs);
         }
     }
@@ -59,10 +64,9 @@ pub(crate) fn run(chosen: &Chosen, directory: &Path) {
     if chosen.has("costs-disk-after-flushall") {
         disk_after_flush(&directory.join("flush"));
     }
-}
-
-fn words(command: &str) -> Vec<String> {
-    command.split(' ').map(str::to_owned).collect()
+    if chosen.has("costs-beyond-memory") {
+        beyond_memory(start("beyond"));
+    }
 }
 
 /// Runs the commands once for each number, pipelined.
@@ -73,22 +77,21 @@ fn repeat(client: &mut Client, commands: &[&str], numbers: std::ops::Range<usize
     }
 }
 
-/// Returns the microseconds of CPU per job for the first and the last tenth of a million jobs.
-fn queue(server: &Server, port: u16, job: [&str; 2]) -> (f64, f64) {
+/// Returns the microseconds of CPU per job for `N` runs of 100,000 jobs.
+fn queue<const N: usize>(server: &Server, port: u16, job: [&str; 2]) -> [f64; N] {
     let (mut client, tenth) = (Client::new(port), ELEMENTS / 10);
-    let costs: [f64; 10] = std::array::from_fn(|part| {
+    std::array::from_fn(|part| {
         let before = cpu_seconds(server.0.id());
         repeat(&mut client, &job, part * tenth..(part + 1) * tenth);
         (cpu_seconds(server.0.id()) - before) * 1e6 / tenth as f64
-    });
-    (costs[0], costs[9])
+    })
 }
 
 /// Returns the time that a command takes, and the longest that another client's `GET` took meanwhile.
 fn beside_a_reader(port: u16, command: &str) -> (Duration, Duration) {
     let timed = |client: &mut Client, command: &str| {
         let began = Instant::now();
-        client.call(&words(command));
+        client.say(command);
         began.elapsed()
     };
     let (mut client, mut reader, is_over) = (Client::new(port), Client::new(port), AtomicBool::new(false));
@@ -116,9 +119,27 @@ fn disk_after_flush(directory: &Path) {
         client.call(&["SET".to_owned(), key.to_string(), value]);
     }
     let before = used_megabytes(directory);
-    client.call(&words("FLUSHALL"));
+    client.say("FLUSHALL");
     std::thread::sleep(Duration::from_secs(60));
     println!("costs-disk-after-flushall\t{} MB of {before} MB\t\t", used_megabytes(directory));
+}
+
+/// Writes 1 GB that does not compress, ten times the default memory budget, and reads its keys uniformly.
+fn beyond_memory([(ours, port), (theirs, _)]: [(Server, u16); 2]) {
+    const KEYS: u32 = 1_000_000;
+    for port in [port, REDIS_PORT] {
+        let (mut client, mut random) = (Client::new(port), fastrand::Rng::with_seed(0));
+        let mut set = |key: u32| {
+            let value = std::iter::repeat_with(|| random.alphanumeric()).take(1_000).collect();
+            vec!["SET".to_owned(), format!("key:{key:012}"), value]
+        };
+        (0..KEYS).step_by(100).for_each(|from| client.pipeline(&(from..from + 100).map(&mut set).collect::<Vec<_>>()));
+    }
+    [&ours, &theirs].iter().for_each(|server| wait_until_quiet(server.0.id()));
+    let load = Load { keys: KEYS, ..Load::new("get", 16) };
+    load.compare("costs-beyond-memory-get", (&[&ours], &[port]), (&[&theirs], &[REDIS_PORT]));
+    let [ours, theirs] = [ours, theirs].map(|server| resident_mb(server.0.id()));
+    println!("costs-beyond-memory-rss\t{ours:.0} MB\t{theirs:.0} MB\t{:.2}", ours / theirs);
 }
 
 fn used_megabytes(directory: &Path) -> u64 {

@@ -20,7 +20,7 @@ pub(crate) fn redis(directory: &Path, promise: &str, port: u16) -> Server {
     let mut command = Command::new("redis-server");
     command.args(["--port", &port.to_string(), "--appendonly", "yes", "--appendfsync", promise, "--save", "", "--dir"]);
     let server = command.arg(directory).stdout(Stdio::null()).spawn().expect("redis-server is installed");
-    wait_for(port, "loading:0");
+    wait_for(port, "\nloading:0");
     Server(server)
 }
 
@@ -68,6 +68,10 @@ pub(crate) fn resident_mb(process: u32) -> f64 {
     let status = std::fs::read_to_string(format!("/proc/{process}/status")).expect("/proc is readable");
     let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:")).expect("it is running");
     line.trim().trim_end_matches(" kB").parse::<f64>().expect("a number") / 1_024.0
+}
+
+pub(crate) fn words(command: &str) -> Vec<String> {
+    command.split(' ').map(str::to_owned).collect()
 }
 
 pub(crate) struct Client(BufReader<TcpStream>);
@@ -118,6 +122,11 @@ impl Client {
         for _ in commands {
             self.texts_of_one(&mut Vec::new());
         }
+    }
+
+    /// Calls a command whose arguments are separated by spaces.
+    pub(crate) fn say(&mut self, command: &str) {
+        self.call(&words(command));
     }
 
     pub(crate) fn call(&mut self, command: &[String]) {

@@ -16,15 +16,14 @@ use crate::config::Setting;
 use crate::keyspace::quorums::Quorums;
 use crate::node::Node;
 use crate::request::arguments::Arguments;
-use crate::request::background::Background;
+use crate::request::background::{Background, LARGE_CELLS};
 use crate::request::call::{self, Call, encode_command};
 use crate::request::error::refusal;
 use crate::request::session::{LastWrite, Session};
 use crate::request::step::{Finish, Step};
 use crate::resp::Reply;
 
-/// The reply to a read with more cells, or a longer encoded reply, is built on another thread.
-const LARGE_CELLS: usize = 32_768;
+/// The reply to a read with a longer encoded reply is built on another thread.
 const LARGE_BYTES: usize = 1024 * 1024;
 
 pub(super) fn request(session: &Session, node: &Node, key: &[u8], operation: Operation) -> Request {
@@ -292,9 +291,9 @@ pub(super) fn read(
 }
 
 fn ask(asked: Request, node: &Node, reply: impl FnOnce(Found) -> Reply + Send + 'static) -> Step {
-    ask_then(asked, node, move |found, _| match found.cells.len() > LARGE_CELLS || found.said.0.len() > LARGE_BYTES {
-        true => Background::step(move || reply(found)),
-        false => reply(found).into(),
+    ask_then(asked, node, move |found, node| {
+        let is_long = found.cells.len() > LARGE_CELLS || found.said.0.len() > LARGE_BYTES;
+        Background::reply(is_long, node, move || reply(found))
     })
 }
 

@@ -1,18 +1,20 @@
-//! Builds a large reply on another thread.
+//! Does a command's long computations, such as building a large reply, on another thread.
 //!
-//! The command continues with a step that asks nothing and then takes the reply, so it composes like any other step. A
+//! The command continues with a step that asks nothing and then takes the result, so it composes like any other step. A
 //! connection runs the work in the background first. Any other driver of steps runs it in place.
 
 use std::cell::Cell;
 use std::sync::{Arc, Mutex, PoisonError};
 
+use crate::node::Node;
 use crate::request::step::Step;
 use crate::resp::Reply;
 
-type Work = Box<dyn FnOnce() -> Reply + Send>;
+/// The work on more cells or elements than this is done in the background.
+pub(crate) const LARGE_CELLS: usize = 32_768;
 
-/// Work for a reply, or the reply.
-pub(crate) struct Background(Mutex<(Option<Work>, Option<Reply>)>);
+/// Work that is done once.
+pub(crate) struct Background(Mutex<Option<Box<dyn FnOnce() + Send>>>);
 
 thread_local! {
     /// The work of the step that this thread has built last.
@@ -20,19 +22,32 @@ thread_local! {
 }
 
 impl Background {
-    /// Returns a step that replies with the result of `work`.
-    pub(crate) fn step(work: impl FnOnce() -> Reply + Send + 'static) -> Step {
-        let background = Arc::new(Self(Mutex::new((Some(Box::new(work)), None))));
+    /// Returns a step that continues with the result of `work`, which is done at once unless it `is_long`.
+    pub(crate) fn then<T: Send + 'static>(
+        is_long: bool,
+        node: &Arc<Node>,
+        work: impl FnOnce() -> T + Send + 'static,
+        next: impl FnOnce(T, &Arc<Node>) -> Step + 'static,
+    ) -> Step {
+        if !is_long {
+            return next(work(), node);
+        }
+        let (done, result) = std::sync::mpsc::channel();
+        let background = Arc::new(Self(Mutex::new(Some(Box::new(move || drop(done.send(work())))))));
         LATEST.set(Some(Arc::clone(&background)));
         Step::Ask(
             Vec::new(),
-            Box::new(move |_, _| {
+            Box::new(move |_, node| {
                 LATEST.take();
                 background.run();
-                let (_, reply) = &mut *background.0.lock().unwrap_or_else(PoisonError::into_inner);
-                reply.take().unwrap_or(Reply::Null).into()
+                result.recv().map_or_else(|_| Reply::error("ERR the command failed").into(), |it| next(it, node))
             }),
         )
+    }
+
+    /// Returns a step that replies with the result of `work`.
+    pub(crate) fn reply(is_long: bool, node: &Arc<Node>, work: impl FnOnce() -> Reply + Send + 'static) -> Step {
+        Self::then(is_long, node, work, |reply, _| reply.into())
     }
 
     /// Takes the work of the step that was just built, if it has any.
@@ -42,9 +57,7 @@ impl Background {
 
     /// Does the work, unless it is done.
     pub(crate) fn run(&self) {
-        let (work, reply) = &mut *self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some(work) = work.take() {
-            *reply = Some(work());
-        }
+        let work = self.0.lock().unwrap_or_else(PoisonError::into_inner).take();
+        work.into_iter().for_each(|work| work());
     }
 }

@@ -70,19 +70,24 @@ impl Outbox {
 
     /// Stores a command's replies. Those at the head of the queue become ready to write.
     pub fn fill(&self, slot: SlotId, protocol: Protocol, replies: &[Reply]) {
+        self.fill_with(slot, |out| replies.iter().for_each(|reply| reply.encode(protocol, out)));
+    }
+
+    /// As [`Outbox::fill`], with a function that appends the encoded replies.
+    pub(super) fn fill_with(&self, slot: SlotId, append: impl FnOnce(&mut Vec<u8>)) {
         let mut slots = self.slots.borrow_mut();
         let index = (slot.0 - self.first.get()) as usize;
         let mut ready = self.ready.borrow_mut();
         if index > 0 {
             let mut bytes = Vec::with_capacity(32);
-            replies.iter().for_each(|reply| reply.encode(protocol, &mut bytes));
+            append(&mut bytes);
             self.expect_like(bytes.len());
             self.held_bytes.set(self.held_bytes.get() + bytes.len());
             slots[index] = Some(bytes);
             return;
         }
         let before = ready.len();
-        replies.iter().for_each(|reply| reply.encode(protocol, &mut ready));
+        append(&mut ready);
         self.expect_like(ready.len() - before);
         slots.pop_front();
         self.first.set(self.first.get() + 1);

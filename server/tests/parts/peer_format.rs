@@ -278,6 +278,7 @@ fn frames() -> Vec<(&'static str, PeerFrame)> {
         ("forwarded-by", core(Message::ForwardedBy(node(2), ticket, partition, Answer::Count(7, Receipt::default())))),
         ("who-may-own", core(Message::WhoMayOwn(partition))),
         ("may-own", core(Message::MayOwn(partition, 7, vec![node(2)]))),
+        ("turn", PeerFrame::Turn),
     ]);
     frames
 }

@@ -6,7 +6,10 @@
 mod upgrade;
 
 use std::path::{Path, PathBuf};
-use std::process::Command;
+use std::process::{Command, Stdio};
+use std::time::Duration;
+
+use server::engine::{EngineKind, open};
 
 use crate::support::{Client, Process, dotted, in_memory, said, sibling_values, until_well};
 
@@ -152,7 +155,7 @@ fn write_all(binary: &Path, data: &Path) {
     nodes.iter_mut().for_each(stop);
 }
 
-fn check_all(data: &Path) {
+fn check_engines(data: &Path) {
     let ours = Path::new(env!("CARGO_BIN_EXE_dotted"));
     for engine in ["fjall", "redb"] {
         let mut node = serve(ours, &data.join(engine), &["--engine", engine]);
@@ -165,7 +168,11 @@ fn check_all(data: &Path) {
         stop(&mut node);
         assert_eq!(serve(ours, &data.join(engine), &["--engine", engine]).client().run("GET visits"), "41");
     }
-    let nodes = cluster(ours, data);
+}
+
+fn check_all(data: &Path) {
+    check_engines(data);
+    let nodes = cluster(Path::new(env!("CARGO_BIN_EXE_dotted")), data);
     check(&mut nodes[0].client());
     for mut client in nodes.each_ref().map(Process::client) {
         assert_eq!(sibling_values(&client.run("DOT.GET split FIELD field")), ["right", "left"]);
@@ -176,12 +183,75 @@ fn check_all(data: &Path) {
     check(&mut restored.client());
 }
 
+/// Extracts the released data, or only the files that match these patterns.
+fn extract(data: &Path, patterns: &[&str]) {
+    let archive = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/released/617f1f0.tar.gz");
+    let mut tar = Command::new("tar");
+    said(&tar.args(["-xzf", archive, "-C"]).arg(data).args(patterns).output().expect("tar runs"));
+}
+
 #[test]
 fn data_directories_and_a_backup_of_the_release_open_whole() {
-    let (data, archive) =
-        (tempfile::tempdir().unwrap(), concat!(env!("CARGO_MANIFEST_DIR"), "/tests/released/617f1f0.tar.gz"));
-    said(&Command::new("tar").args(["-xzf", archive, "-C"]).arg(data.path()).output().expect("tar runs"));
+    let data = tempfile::tempdir().unwrap();
+    extract(data.path(), &[]);
     check_all(data.path());
+}
+
+/// A migration writes to the engine, then to the ledger, and only then removes fjall's journal.
+#[test]
+fn a_migration_that_stopped_between_its_steps_is_completed() {
+    for has_reached_the_ledger in [false, true] {
+        let data = tempfile::tempdir().unwrap();
+        extract(data.path(), &[]);
+        for (name, kind, records) in
+            [("fjall", EngineKind::Fjall, "records"), ("redb", EngineKind::Redb, "records.redb")]
+        {
+            let folder = data.path().join(name).join(records);
+            let files = || std::fs::read_dir(&folder).unwrap().map(|entry| entry.unwrap().path());
+            let has_extension = |file: &Path, extension: &str| file.extension().is_some_and(|it| it == extension);
+            let is_undone =
+                |file: &PathBuf| has_extension(file, "jnl") || (file.ends_with("ledger") && !has_reached_the_ledger);
+            let before: Vec<_> = files().filter(is_undone).map(|file| (std::fs::read(&file).unwrap(), file)).collect();
+            drop(open(kind, &data.path().join(name)).unwrap());
+            let is_later = |file: &PathBuf| has_extension(file, "log") || has_extension(file, "jnl");
+            files().filter(is_later).for_each(|file| std::fs::remove_file(file).unwrap());
+            before.into_iter().for_each(|(bytes, file)| std::fs::write(file, bytes).unwrap());
+        }
+        check_engines(data.path());
+    }
+}
+
+#[test]
+#[ignore = "long: many starts"]
+fn a_migration_that_is_killed_at_any_time_loses_nothing() {
+    for delay_ms in (0..40).map(|step| step * step / 4 + step) {
+        let data = tempfile::tempdir().unwrap();
+        extract(data.path(), &["./fjall", "./redb"]);
+        for engine in ["fjall", "redb"] {
+            let mut command = Command::new(env!("CARGO_BIN_EXE_dotted"));
+            command
+                .args(["serve", "--listen", "127.0.0.1:0", "--engine", engine, "--data"])
+                .arg(data.path().join(engine));
+            let mut child = command.stderr(Stdio::null()).spawn().unwrap();
+            std::thread::sleep(Duration::from_millis(delay_ms));
+            child.kill().and_then(|()| child.wait()).unwrap();
+        }
+        check_engines(data.path());
+    }
+}
+
+/// It cannot read the log, and must not serve the checkpoint without it.
+#[test]
+#[ignore = "needs a build of 617f1f0"]
+fn the_released_binary_refuses_a_migrated_directory_and_leaves_it_whole() {
+    let data = tempfile::tempdir().unwrap();
+    let mut node = Process::serve(data.path(), &[]);
+    node.client().run("SET cart milk");
+    stop(&mut node);
+    let mut command = Command::new(released());
+    command.args(["serve", "--listen", "127.0.0.1:0", "--data"]).arg(data.path());
+    assert!(Process::run(command).is_err());
+    assert_eq!(Process::serve(data.path(), &["--when-damaged", "refuse"]).client().run("GET cart"), "milk");
 }
 
 /// With `DOTTED_KEEP_DATA=FILE` the data is also saved as an archive.

@@ -26,6 +26,7 @@ mod full_disk;
 mod http;
 mod joining;
 mod killed;
+mod large_keys;
 mod layout;
 mod layout_tools;
 mod load;

@@ -4,7 +4,7 @@
 use simulator::{Fault, Plan, Sabotage, Scene, run, run_counting, run_last_writer_wins};
 
 fn assert_safe(plan: &Plan, seeds: std::ops::Range<u64>) {
-    let mut acknowledged = 0;
+    let (mut acknowledged, mut jobs) = (0, 0);
     for seed in seeds {
         let outcome = run(seed, plan);
         let join = if plan.join { " --join" } else { "" };
@@ -21,8 +21,10 @@ fn assert_safe(plan: &Plan, seeds: std::ops::Range<u64>) {
             "seed {seed}; replay: simulate --seeds 1 --from {seed} --nodes {nodes}{join}{automatic}{layouts}{copies}{upgrades}{limits}{rot}{scene}"
         );
         acknowledged += outcome.acknowledged;
+        jobs += outcome.jobs;
     }
     assert!(acknowledged > 1_000, "a run in which nothing was acknowledged proves nothing");
+    assert!(jobs > 0, "no request ran as a job");
 }
 
 fn assert_caught(sabotage: Sabotage, plan: Plan) {

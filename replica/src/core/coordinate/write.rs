@@ -15,6 +15,9 @@ use crate::quorum::{AckLevel, Holder, Need, Nodes, QuorumKind, Receipt};
 /// From this size on, the coordinator counts a write's acknowledgements itself, since its delta is a large message.
 pub(super) const COUNTED_BYTES: u64 = 32 * 1024;
 
+/// A long call takes time to decode before it touches any record, so its bytes count against the budget of a request.
+const CALL_BYTES_PER_RECORD: u64 = 128;
+
 impl Core {
     /// Applies a write and starts replicating it.
     ///
@@ -50,6 +53,9 @@ impl Core {
         let may_be_job = !moment.is_blind && !matches!(write, Write::Call(call) if !procedures.may_become_job(&call.0));
         let budget = self.budget(step, partition).filter(|_| may_be_job);
         let outcome = self.attempt(step, partition, budget, |p, txn| {
+            if let Write::Call(call) = write {
+                txn.expect(call.0.len() as u64 / CALL_BYTES_PER_RECORD)?;
+            }
             let (written, changes) = match task.tells {
                 Exposure::Values => p.write(txn, key, &order)?,
                 Exposure::Events => p.show_all_within(|p| p.write(txn, key, &order))?,

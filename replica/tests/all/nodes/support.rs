@@ -4,9 +4,9 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use replica::{
-    Action, Actor, Answer, BatchSeq, Contents, Core, Event, HedgeCount, Incarnation, Member, Members, MemoryStore,
-    Message, NoProcedures, NodeId, Now, Operation, PartitionId, PartitionSet, Procedures, ReadBudget, Request,
-    RequestId, Settings, Store as _, TICK_MS, View,
+    Action, Actor, Answer, BatchSeq, Contents, Core, Event, HedgeCount, Incarnation, JobResult, Member, Members,
+    MemoryStore, Message, NoProcedures, NodeId, Now, Operation, PartitionId, PartitionSet, Procedures, ReadBudget,
+    Request, RequestId, Settings, Store as _, TICK_MS, View, removed_prefix,
 };
 
 pub(crate) fn partition() -> PartitionId {
@@ -43,6 +43,7 @@ pub(crate) struct Nodes {
     answers: Vec<(RequestId, Answer)>,
     alarms: Vec<String>,
     sent: usize,
+    pub(crate) removed_prefixes: usize,
 }
 
 impl Nodes {
@@ -83,6 +84,7 @@ impl Nodes {
             answers: Vec::new(),
             alarms: Vec::new(),
             sent: 0,
+            removed_prefixes: 0,
         };
         nodes.up(&up);
         nodes.pass_time(20);
@@ -270,32 +272,64 @@ impl Nodes {
         counted.map(|()| events).expect("it reads")
     }
 
+    /// Gives all nodes stores that can remove a prefix. No key may have been written yet.
+    pub(crate) fn with_prefix_removal(mut self) -> Self {
+        for node in &mut self.nodes {
+            let mut edits = BTreeMap::new();
+            let scanned = node.store.scan(b"", b"", &mut |key, value| {
+                edits.insert(key.to_vec(), Some(value.to_vec()));
+                std::ops::ControlFlow::Continue(())
+            });
+            scanned.expect("it reads");
+            node.store = MemoryStore::with_prefix_removal();
+            node.store.apply(&replica::Batch { seq: node.written, edits });
+        }
+        self
+    }
+
+    /// Runs the job that a node has started, without finishing it.
+    pub(crate) fn run_job(&mut self, at: usize) -> Option<JobResult> {
+        let node = &mut self.nodes[at];
+        node.core.take_job().map(|job| job.run(&node.store))
+    }
+
+    /// Finishes a job and handles the events that waited. Returns whether its result was committed.
+    pub(crate) fn finish_job(&mut self, at: usize, result: JobResult) -> bool {
+        let (now, node, mut out) = (self.now(at), &mut self.nodes[at], Vec::new());
+        let outcome = node.core.finish_job(now, result, &node.store, &mut out);
+        let sent = self.act(at, out);
+        self.deliver(at, sent);
+        outcome.waiting.into_iter().for_each(|event| self.handle_quietly(at, event));
+        outcome.is_committed
+    }
+
     /// What a node sends upon an event.
     pub(crate) fn handle(&mut self, at: usize, event: Event) -> Vec<(NodeId, Message)> {
-        let now = self.now(at);
-        let (mut events, mut sent) = (VecDeque::from([event]), Vec::new());
-        while let Some(event) = events.pop_front() {
-            let (node, mut out) = (&mut self.nodes[at], Vec::new());
-            node.core.handle(now, event, &node.store, &mut out);
-            for action in out {
-                match action {
-                    Action::Write(batch) => {
-                        node.store.apply(&batch);
-                        node.written = batch.seq;
-                        if !self.holds_flushes {
-                            events.push_back(Event::Flushed(batch.seq));
-                        }
-                    }
-                    Action::Send(to, message) => {
-                        self.sent += 1;
-                        sent.push((to, message));
-                    }
-                    Action::Answer(id, answer) => self.answers.push((id, answer)),
-                    Action::Alarm(what) => self.alarms.push(what),
-                    _ => {}
+        let (now, node, mut out) = (self.now(at), &mut self.nodes[at], Vec::new());
+        node.core.handle(now, event, &node.store, &mut out);
+        self.act(at, out)
+    }
+
+    fn act(&mut self, at: usize, actions: Vec<Action>) -> Vec<(NodeId, Message)> {
+        let (mut flushed, mut sent) = (Vec::new(), Vec::new());
+        for action in actions {
+            match action {
+                Action::Write(batch) => {
+                    self.removed_prefixes += batch.edits.keys().filter_map(|key| removed_prefix(key)).count();
+                    self.nodes[at].store.apply(&batch);
+                    self.nodes[at].written = batch.seq;
+                    flushed.extend((!self.holds_flushes).then_some(batch.seq));
                 }
+                Action::Send(to, message) => {
+                    self.sent += 1;
+                    sent.push((to, message));
+                }
+                Action::Answer(id, answer) => self.answers.push((id, answer)),
+                Action::Alarm(what) => self.alarms.push(what),
+                _ => {}
             }
         }
+        sent.extend(flushed.into_iter().flat_map(|seq| self.handle(at, Event::Flushed(seq))));
         sent
     }
 

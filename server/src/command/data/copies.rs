@@ -3,11 +3,11 @@
 
 use std::sync::Arc;
 
-use replica::{Answer, CellKind, Keys, Observed, Operation, Read, Write};
+use replica::{Answer, CellKind, Found, Keys, Observed, Operation, Read, Write};
 
 use crate::acl::Access;
 use crate::command::limits::check_name;
-use crate::command::requests::{RequestOptions, call, call_at, read, request};
+use crate::command::requests::{RequestOptions, call, call_on, read, request};
 use crate::command::spec::access::KeyAccess;
 use crate::command::spec::events;
 use crate::command::spec::events::Events;
@@ -19,6 +19,7 @@ use crate::keyspace::dump::Dump;
 use crate::node::Node;
 use crate::os::memory::memory as memory_of_process;
 use crate::request::arguments::Arguments;
+use crate::request::background::{Background, LARGE_CELLS};
 use crate::request::call::{Call, Conditions};
 use crate::request::error::{Done, partly_executed, refusal};
 use crate::request::session::Session;
@@ -144,23 +145,32 @@ fn transfer(arguments: &Arguments<'_>, session: &Session, node: &Arc<Node>, tran
     let (asker, from_key, to) = (RequestOptions::of(session), from.to_vec(), to.to_vec());
     Step::ask_one(request(session, node, from, Operation::Read(Read::All)), move |answer, node| {
         let Answer::Found(found) = answer else { return refusal(&answer, node).into() };
-        let Some(dump) = Dump::of(&found) else { return (transfer.missing)().into() };
-        let event = if transfer.moves { "rename_to" } else { "copy_to" };
-        let put = Call::StoreAs(event.to_owned(), to.clone().into(), Box::new(dump), transfer.conditions);
-        // Remove only what was copied: a concurrent write to the old name survives.
-        let removed = found.cells.into_iter().map(|(id, cell)| (id, Observed::of(&cell))).collect();
-        let removal = Call::ForgetAs("rename_from".to_owned(), from_key.clone().into(), removed);
-        call_at(&to, &put, &asker, node).then(move |reply, node| match reply {
-            Reply::Integer(1) if transfer.moves => {
-                call_at(&from_key, &removal, &asker, node).map_reply(move |reply| match reply {
-                    Reply::Integer(_) => (transfer.done)(),
-                    refused => partly_executed(refused),
-                })
-            }
-            Reply::Integer(1) => (transfer.done)().into(),
-            other => other.into(),
+        let (is_long, keys) = (found.cells.len() > LARGE_CELLS, (from_key.clone(), to.clone()));
+        let writes = move || transfer.writes(found, keys);
+        Background::then(is_long, node, writes, move |writes, node| {
+            let Some((put, removal)) = writes else { return (transfer.missing)().into() };
+            call_on(&[&to], &to, put, &asker, node).then(move |reply, node| match reply {
+                Reply::Integer(1) if transfer.moves => call_on(&[&from_key], &from_key, removal, &asker, node)
+                    .map_reply(move |reply| match reply {
+                        Reply::Integer(_) => (transfer.done)(),
+                        refused => partly_executed(refused),
+                    }),
+                Reply::Integer(1) => (transfer.done)().into(),
+                other => other.into(),
+            })
         })
     })
+}
+
+impl Transfer {
+    /// Returns the writes that store a key under its new name and remove it under the old, if it exists.
+    fn writes(self, found: Found, (from, to): (Vec<u8>, Vec<u8>)) -> Option<(Write, Write)> {
+        let event = if self.moves { "rename_to" } else { "copy_to" };
+        let put = Call::StoreAs(event.to_owned(), to.into(), Box::new(Dump::of(&found)?), self.conditions);
+        // Remove only what was copied: a concurrent write to the old name survives.
+        let removed = found.cells.into_iter().filter(|_| self.moves).map(|(id, cell)| (id, Observed::of(&cell)));
+        Some((put.to_write(), Call::ForgetAs("rename_from".to_owned(), from.into(), removed.collect()).to_write()))
+    }
 }
 
 fn rename_on_coordinator(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) -> Done {

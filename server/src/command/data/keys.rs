@@ -18,6 +18,7 @@ use crate::keyspace::merge_report::type_name;
 use crate::node::Node;
 use crate::node::budget::Budget;
 use crate::request::arguments::Arguments;
+use crate::request::background::{Background, LARGE_CELLS};
 use crate::request::error::{first_refusal, refusal};
 use crate::request::session::Session;
 use crate::request::step::Step;
@@ -129,7 +130,7 @@ fn keys_like(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>)
         found: Vec::new(),
         budget: Budget::of(node),
     };
-    listing.step()
+    listing.step(node)
 }
 
 /// `KEYS` in progress. It reads a few pages at a time, and keeps only the keys that match.
@@ -137,21 +138,23 @@ struct Listing {
     pattern: Vec<u8>,
     /// The pages that are yet to be read.
     pages: Vec<Request>,
-    found: Vec<Reply>,
+    /// The matches of each page. One growing vector would be copied on the worker.
+    found: Vec<Vec<Reply>>,
     budget: Budget,
 }
 
 impl Listing {
-    fn step(mut self) -> Step {
+    fn step(mut self, node: &Arc<Node>) -> Step {
         if self.pages.is_empty() {
-            return Reply::Array(self.found).into();
+            let is_long = self.found.iter().map(Vec::len).sum::<usize>() > LARGE_CELLS;
+            return Background::reply(is_long, node, || Reply::Array(self.found.into_iter().flatten().collect()));
         }
         let asked = self.pages.split_off(self.pages.len().saturating_sub(LISTED_PAGES));
         Step::Ask(
             asked.clone(),
             Box::new(move |answers, node| {
                 let taken = asked.into_iter().zip(answers).try_for_each(|(page, answer)| self.take(page, answer, node));
-                taken.map_or_else(Step::Reply, |()| self.step())
+                taken.map_or_else(Step::Reply, |()| self.step(node))
             }),
         )
     }
@@ -159,7 +162,7 @@ impl Listing {
     fn take(&mut self, page: Request, answer: Answer, node: &Node) -> Result<(), Reply> {
         let Answer::Page(keys, next, _) = answer else { return Err(refusal(&answer, node)) };
         let matching = keys.into_iter().filter(|(key, _)| glob::matches(&self.pattern, &key.0));
-        self.found.extend(self.budget.collect(matching.map(|(key, _)| Reply::bulk(key.0)), Reply::size_bytes)?);
+        self.found.push(self.budget.collect(matching.map(|(key, _)| Reply::bulk(key.0)), Reply::size_bytes)?);
         let rest = next.map(|from| Operation::Scan { from, count_keys: LISTED_KEYS, conflicts_only: false });
         self.pages.extend(rest.map(|operation| Request { operation, ..page }));
         Ok(())

@@ -13,8 +13,7 @@ use crate::clients::admission::Turn;
 use crate::command::rounds;
 use crate::node::Node;
 use crate::node::budget::Budget;
-use crate::os::memory::free_in_background;
-use crate::request::background::Background;
+use crate::request::background::{Background, LARGE_CELLS};
 use crate::request::session_clock::Seen;
 use crate::request::step::{Finish, Step};
 use crate::resp::{Protocol, Reply};
@@ -22,8 +21,13 @@ use crate::runtime::outbox::{Outbox, SlotId};
 use crate::runtime::worker::WorkerRef;
 use crate::telemetry::latency::Family;
 
-/// A reply with more elements is freed on another thread.
-const FREED_ELSEWHERE: usize = 65_536;
+fn is_large(reply: &Reply) -> bool {
+    match reply {
+        Reply::Array(all) | Reply::Set(all) => all.len() > LARGE_CELLS,
+        Reply::Map(all) => all.len() > LARGE_CELLS,
+        _ => false,
+    }
+}
 
 /// A command in flight, and the destination of its reply.
 pub struct InFlight {
@@ -56,6 +60,28 @@ impl InFlight {
         self.note(replies, node);
         let is_heard = self.is_heard && !self.client.has_left();
         self.outbox.fill(self.slot, self.protocol, if is_heard { replies } else { &[] });
+    }
+
+    /// Ends it with a reply that is measured, encoded and freed on another thread.
+    async fn end_in_background(self, reply: Reply, budget: Budget, node: Arc<Node>) {
+        let protocol = self.protocol;
+        let encode = move || match budget.finish(reply) {
+            refused @ Reply::Error(_) => Err(refused),
+            reply => {
+                let mut bytes = Vec::new();
+                reply.encode(protocol, &mut bytes);
+                Ok(bytes)
+            }
+        };
+        match tokio::task::spawn_blocking(encode).await {
+            Ok(Ok(bytes)) if self.is_heard && !self.client.has_left() => {
+                self.note(&[], &node);
+                self.outbox.fill_with(self.slot, |out| if out.is_empty() { *out = bytes } else { out.extend(bytes) });
+            }
+            Ok(Ok(_)) => self.end(&[], &node),
+            Ok(Err(refused)) => self.end(&[refused], &node),
+            Err(why) => self.end(&[Reply::error(format!("ERR {why}"))], &node),
+        }
     }
 
     /// Notes how long it took, and whether it failed.
@@ -113,13 +139,11 @@ impl Gather {
     /// Executes a step of a command with what is left of its budget.
     fn go_on(step: Step, begun: InFlight, budget: Budget, node: &Arc<Node>, worker: &WorkerRef) {
         match step {
-            Step::Reply(reply) => {
-                let reply = [budget.finish(reply)];
-                begun.end(&reply, node);
-                if matches!(&reply, [Reply::Array(all) | Reply::Set(all)] if all.len() > FREED_ELSEWHERE) {
-                    free_in_background(reply);
-                }
+            // An invalidation must follow its reply, so with tracking the reply cannot wait.
+            Step::Reply(reply) if is_large(&reply) && node.tracking.count() == 0 => {
+                tokio::task::spawn_local(begun.end_in_background(reply, budget, Arc::clone(node)));
             }
+            Step::Reply(reply) => begun.end(&[budget.finish(reply)], node),
             // Subscription confirmations are sent even if replies are off.
             Step::Replies(replies) => {
                 let is_told = replies.iter().all(|reply| matches!(reply, Reply::Push(_)));

@@ -1,0 +1,90 @@
+//! Drives servers with redis-benchmark.
+
+use std::process::Command;
+
+use crate::servers::{Server, cpu_seconds};
+
+/// Server processes, and the ports that share the clients.
+pub(crate) type Side<'a> = (&'a [&'a Server], &'a [u16]);
+
+/// The parameters of a redis-benchmark run.
+#[derive(Clone, Copy)]
+pub(crate) struct Load {
+    pub(crate) command: &'static str,
+    pub(crate) pipeline: u32,
+    pub(crate) value_bytes: u32,
+    pub(crate) keys: u32,
+    pub(crate) clients: u32,
+    pub(crate) requests: u32,
+}
+
+/// The result of a run.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Measured {
+    pub(crate) per_second: f64,
+    pub(crate) p99_ms: f64,
+}
+
+impl Load {
+    pub(crate) fn new(command: &'static str, pipeline: u32) -> Self {
+        let requests = if pipeline == 1 { 60_000 } else { 360_000 };
+        Self { command, pipeline, value_bytes: 100, keys: 100_000, clients: 51, requests }
+    }
+
+    /// Writes the keys that this load reads.
+    pub(crate) fn fill(self, ports: [u16; 2]) {
+        for port in ports.into_iter().filter(|_| self.command == "get") {
+            Self { command: "set", pipeline: 16, requests: 4 * self.keys, ..self }.run(port);
+        }
+    }
+
+    /// Runs both sides in turns, as a shared machine's speed drifts, and prints the pair with the median ratio.
+    pub(crate) fn compare(self, name: &str, ours: Side<'_>, theirs: Side<'_>) {
+        let mut pairs = [(); 3].map(|()| [ours, theirs].map(|side| self.shared_by(side)));
+        let ratio = |[(ours, _), (theirs, _)]: &[(Measured, f64); 2]| ours.per_second / theirs.per_second;
+        pairs.sort_by(|one, other| ratio(one).total_cmp(&ratio(other)));
+        let [(ours, our_cpu), (theirs, their_cpu)] = pairs[1];
+        println!("{name}\t{:.0}/s\t{:.0}/s\t{:.2}", ours.per_second, theirs.per_second, ratio(&pairs[1]));
+        println!("p99-{name}\t{:.1} ms\t{:.1} ms\t{:.2}", ours.p99_ms, theirs.p99_ms, ours.p99_ms / theirs.p99_ms);
+        println!("cpu-{name}\t{our_cpu:.2} us\t{their_cpu:.2} us\t{:.2}", our_cpu / their_cpu);
+    }
+
+    /// Returns the total rate with the worst p99, and the servers' microseconds of CPU per command.
+    fn shared_by(self, (servers, ports): Side<'_>) -> (Measured, f64) {
+        let cpu = || servers.iter().map(|server| cpu_seconds(server.0.id())).sum::<f64>();
+        let (before, parts) = (cpu(), ports.len() as u32);
+        let share = Self { clients: self.clients / parts, requests: self.requests / parts, ..self };
+        let total = std::thread::scope(|scope| {
+            let running: Vec<_> = ports.iter().map(|port| scope.spawn(move || share.run(*port))).collect();
+            let results = running.into_iter().map(|run| run.join().expect("redis-benchmark runs"));
+            results.fold(Measured::default(), |sum, one| Measured {
+                per_second: sum.per_second + one.per_second,
+                p99_ms: sum.p99_ms.max(one.p99_ms),
+            })
+        });
+        (total, (cpu() - before) * 1e6 / f64::from(self.requests))
+    }
+
+    pub(crate) fn run(self, port: u16) -> Measured {
+        let numbers = [
+            ("-p", u32::from(port)),
+            ("-c", self.clients),
+            ("-P", self.pipeline),
+            ("-n", self.requests),
+            ("-d", self.value_bytes),
+            ("-r", self.keys),
+        ];
+        let mut command = Command::new("redis-benchmark");
+        for (flag, number) in numbers {
+            command.args([flag, &number.to_string()]);
+        }
+        let output = command.args(["-t", self.command, "--csv"]).output().expect("redis-benchmark is installed");
+        let text = String::from_utf8_lossy(&output.stdout).replace('"', "");
+        let column = |name: &str| {
+            let mut columns = text.lines().next()?.split(',').zip(text.lines().last()?.split(','));
+            columns.find(|(heading, _)| *heading == name)?.1.parse().ok()
+        };
+        let figure = |name: &str| column(name).unwrap_or_else(|| panic!("redis-benchmark printed {text}"));
+        Measured { per_second: figure("rps"), p99_ms: figure("p99_latency_ms") }
+    }
+}
