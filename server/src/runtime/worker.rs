@@ -17,7 +17,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use replica::{
-    Action, Actor, Answer, Batch, Core, Event, Failure, Message, NodeId, Now, Operation, PARTITIONS, PartitionId,
+    Action, Actor, Answer, Batch, Core, Event, Failure, Job, Message, NodeId, Now, Operation, PARTITIONS, PartitionId,
     Request, RequestId, Write,
 };
 use tokio::sync::oneshot;
@@ -99,6 +99,10 @@ pub struct Worker {
     /// A recent reading of the wall clock, and when it was taken.
     wall: (Instant, Duration),
     actions: Vec<Action>,
+    /// The jobs of this turn, each with the client that causes its writes.
+    jobs: Vec<(Job, Option<u64>)>,
+    /// The clients of unanswered requests, while any client tracks keys. A request may wait for a job.
+    writers: foldhash::HashMap<RequestId, u64>,
     answered: VecDeque<(Rc<Gather>, usize, Answer)>,
     settling: bool,
     /// Credit for the peer messages of this turn, and for all that arrive while the disk is behind.
@@ -140,6 +144,8 @@ impl Worker {
             started: Instant::now(),
             wall: (Instant::now(), clock::wall()),
             actions: Vec::new(),
+            jobs: Vec::new(),
+            writers: foldhash::HashMap::default(),
             answered: VecDeque::new(),
             settling: false,
             owed: Vec::new(),
@@ -185,6 +191,11 @@ impl Worker {
     fn act(&mut self, writer: Option<u64>) {
         let mut actions = std::mem::take(&mut self.actions);
         for action in actions.drain(..) {
+            if let Action::Answer(id, _) = &action
+                && !self.writers.is_empty()
+            {
+                self.writers.remove(id);
+            }
             match action {
                 Action::Write(batch) => {
                     self.announce(&batch, writer);
@@ -217,6 +228,7 @@ impl Worker {
             }
         }
         self.actions = actions;
+        self.jobs.extend(std::iter::from_fn(|| self.core.take_job()).map(|job| (job, writer)));
     }
 
     /// Queues a message until the end of the turn. A large one is encoded on another thread.
@@ -366,7 +378,8 @@ impl Worker {
         let names_keys = !matches!(request.operation, Operation::Write(Write::Clear));
         let writer = client.filter(|_| names_keys && self.node.tracking.count() > 0);
         let now = self.now_at(at);
-        if writer.is_some() {
+        if let Some(writer) = writer {
+            self.writers.insert(id, writer);
             // Handle due work first: it would share the batch, and is not this client's.
             self.handle_at(now, Event::Due, None);
         }

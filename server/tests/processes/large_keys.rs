@@ -76,6 +76,7 @@ fn pipelined_commands_on_large_keys_keep_their_order_and_survive_a_kill() {
 fn every_replica_has_the_result_of_commands_on_large_keys() {
     let data = tempfile::tempdir().unwrap();
     let nodes = three_nodes(data.path());
+    nodes.iter().for_each(|node| assert_eq!(node.client().run("CONFIG SET timeout-ms 20000"), "OK"));
     exercise(&mut nodes[1].client());
     until_well(&nodes.each_ref());
     for node in &nodes {
@@ -121,4 +122,19 @@ fn flushed_keys_stay_gone_after_a_kill_and_later_writes_stay() {
     pipelined(&mut client, &left);
     node.kill();
     pipelined(&mut Process::serve(data.path(), &[]).client(), &left);
+}
+
+#[test]
+fn a_key_that_a_job_keeps_alive_is_not_seen_to_expire_meanwhile() {
+    let data = tempfile::tempdir().unwrap();
+    let node = Process::serve(data.path(), &["--workers", "1"]);
+    let (mut client, mut reader) = (node.client(), node.client());
+    fill(&mut client, "SADD {k}set", "m#");
+    client.run("SET {k}lock mine PX 100");
+    let script =
+        "local kept = redis.call('persist', KEYS[1]) redis.call('smembers', KEYS[2]) for _ = 1, 2e7 do end return kept";
+    client.send(&request(&["EVAL", script, "2", "{k}lock", "{k}set"]));
+    std::thread::sleep(std::time::Duration::from_millis(150));
+    let seen = reader.run("GET {k}lock");
+    assert_eq!(seen, if client.receive_text() == "1" { "mine" } else { "(nil)" });
 }

@@ -145,6 +145,15 @@ fn with_noloop_a_client_is_told_of_the_writes_of_others_only() {
 }
 
 #[test]
+fn noloop_covers_a_write_that_runs_as_a_job() {
+    let (node, _data) = alone();
+    let mut own = Reader::tracking(&node, "NOLOOP BCAST");
+    let members: Vec<String> = (0..30_000).map(|number| number.to_string()).collect();
+    assert_eq!(own.run(&format!("SADD large {}", members.join(" "))), "int(30000)");
+    assert_eq!(own.void(), Vec::<String>::new());
+}
+
+#[test]
 fn with_noloop_everything_is_void_after_a_write_that_may_have_taken_effect() {
     let data = tempfile::tempdir().expect("a folder");
     let [a, _b, c] = three_nodes(data.path());

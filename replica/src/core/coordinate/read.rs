@@ -72,7 +72,9 @@ impl Core {
         let mut txn = Txn::new(store, Edits::new());
         txn.limit(self.settings.job_records);
         let found = slot.read(&txn, &request.key, read, now.wall_ms);
-        if txn.is_exhausted() {
+        // A job takes effect as of its start, when the key may not have expired yet.
+        let has_expired = || slot.read(&txn, &request.key, read, 0) != found;
+        if txn.is_exhausted() || (self.jobs.has(partition) && has_expired()) {
             return None;
         }
         let receipt = Receipt::read_by(self.me.node);

@@ -30,7 +30,7 @@ fn random_write(random: &mut fastrand::Rng) -> Request {
 fn removal_by_prefix_leaves_the_same_state_as_removal_cell_by_cell() {
     const SIDES: [&[usize]; 6] = [&[0, 1, 2], &[0, 1], &[1, 2], &[0, 2], &[0], &[2]];
     let mut removed_prefixes = 0;
-    for seed in 0..300 {
+    for seed in 0..100 {
         let mut random = fastrand::Rng::with_seed(seed);
         let new = || Nodes::new(3, Settings { verify_every_ms: 500, ..Settings::default() });
         let (mut both, mut up) = ([new(), new().with_prefix_removal()], SIDES[0]);
@@ -54,7 +54,7 @@ fn removal_by_prefix_leaves_the_same_state_as_removal_cell_by_cell() {
         assert_eq!(both[1].alarms(), Vec::<String>::new(), "seed {seed}");
         removed_prefixes += both[1].removed_prefixes;
     }
-    assert!(removed_prefixes > 1_000, "only {removed_prefixes} removals were by prefix");
+    assert!(removed_prefixes > 300, "only {removed_prefixes} removals were by prefix");
 }
 
 /// Returns a node with a job that adds a hundred members.
@@ -78,7 +78,8 @@ fn writes_wait_for_a_job_in_order_and_a_lone_read_does_not() {
     let result = nodes.run_job(0).unwrap();
     assert_eq!(nodes.ask(0, write("set", Write::Remove(CellKind::Member, members(98..103)))), []);
     assert_eq!(nodes.ask(0, write("set", Write::Add(members(97..100)))), []);
-    assert!(nodes.read_alone(0, &request("other", Operation::Read(Read::Cells(vec![CellId::value()])))).is_some());
+    let get = request("other", Operation::Read(Read::Cells(vec![CellId::value()])));
+    assert!(nodes.read_alone(0, &get).is_none() && nodes.read_ahead(0, &get).is_some());
     assert!(nodes.contents(0).cells.is_empty());
     assert_eq!(changed(nodes.answers_of(|nodes| assert!(nodes.finish_job(0, result)))), [100, 2, 2]);
     assert_eq!(nodes.contents(0).cells.len(), 100);

@@ -197,6 +197,11 @@ impl Nodes {
         node.core.read_alone(now, request, &node.store)
     }
 
+    /// As [`Nodes::read_alone`], ahead of a job.
+    pub(crate) fn read_ahead(&self, at: usize, request: &Request) -> Option<Answer> {
+        self.nodes[at].core.read_ahead(self.now(at), request, &self.nodes[at].store)
+    }
+
     pub(crate) fn pass_time(&mut self, ticks: usize) {
         let up = self.up.clone();
         for at in (0..ticks).flat_map(|_| up.clone()) {

@@ -2,7 +2,7 @@
 
 use std::time::Instant;
 
-use replica::{Action, JobResult};
+use replica::{Action, Event, JobResult};
 use tokio::sync::Semaphore;
 
 use crate::node::publish::{Effect, deferring_effects};
@@ -19,7 +19,7 @@ static RUNNING: Semaphore = Semaphore::const_new(2);
 impl WorkerRef {
     /// Starts the jobs of this turn.
     pub(super) fn start_jobs(&self) {
-        while let Some(job) = self.0.borrow_mut().core.take_job() {
+        while let Some((job, writer)) = self.0.borrow_mut().jobs.pop() {
             let this = self.clone();
             tokio::task::spawn_local(async move {
                 let _running = RUNNING.acquire().await;
@@ -32,7 +32,7 @@ impl WorkerRef {
                 });
                 // It fails only when the runtime shuts down.
                 if let Ok((result, prepared, effects)) = ran.await {
-                    this.0.borrow_mut().finish_job(result, prepared, effects);
+                    this.0.borrow_mut().finish_job(result, prepared, effects, writer);
                     this.end_turn();
                 }
             });
@@ -41,20 +41,26 @@ impl WorkerRef {
 }
 
 impl Worker {
-    fn finish_job(&mut self, result: JobResult, prepared: Option<Prepared>, effects: Vec<Effect>) {
+    fn finish_job(&mut self, result: JobResult, prepared: Option<Prepared>, effects: Vec<Effect>, writer: Option<u64>) {
         let _abort_on_panic = AbortOnPanic;
         let outcome = self.core.finish_job(self.now_at(Instant::now()), result, &self.disk, &mut self.actions);
         if outcome.is_committed {
             if let Some(prepared) = prepared
                 && let Action::Write(batch) = self.actions.remove(0)
             {
-                self.announce(&batch, None);
+                self.announce(&batch, writer);
                 self.disk.stage_prepared(batch.seq, prepared);
                 free_in_background(batch);
             }
             effects.into_iter().for_each(|effect| effect(&self.node));
         }
-        self.act(None);
-        outcome.waiting.into_iter().for_each(|event| self.handle(event));
+        self.act(writer);
+        for event in outcome.waiting {
+            let writer = if let Event::Client(id, _) = &event { self.writers.get(id).copied() } else { None };
+            if writer.is_some() {
+                self.handle(Event::Due);
+            }
+            self.handle_at(self.now_at(Instant::now()), event, writer);
+        }
     }
 }
