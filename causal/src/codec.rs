@@ -109,6 +109,7 @@ impl<'a> Reader<'a> {
     ///
     /// # Errors
     /// [`Reason::Truncated`] if fewer are left.
+    #[inline]
     pub fn take(&mut self, count: usize) -> Result<&'a [u8], DecodeError> {
         self.item = self.next;
         let taken = self.rest().get(..count).ok_or(self.refuse(Reason::Truncated))?;
@@ -131,6 +132,7 @@ impl<'a> Reader<'a> {
     ///
     /// # Errors
     /// [`DecodeError`] if it ends early, is longer than needed, or exceeds 64 bits.
+    #[inline]
     pub fn varint(&mut self) -> Result<u64, DecodeError> {
         self.item = self.next;
         let mut value = 0u64;
@@ -162,6 +164,7 @@ impl<'a> Reader<'a> {
 
     /// Returns the unread bytes.
     #[must_use]
+    #[inline]
     pub fn rest(&self) -> &'a [u8] {
         &self.bytes[self.next..]
     }

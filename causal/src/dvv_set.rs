@@ -5,6 +5,8 @@
 //! dots. With deltas, partial reads, or one counter for many places, use [`Siblings`](crate::Siblings). Every value has
 //! a dot, because the reference implementation's "anonymous list" makes `sync` non-associative.
 
+use core::cmp::Ordering;
+
 use smallvec::SmallVec;
 
 use crate::actor_map::ActorMap;
@@ -165,6 +167,59 @@ impl<A: Actor, V> DvvSet<A, V> {
         Ok(dot)
     }
 
+    /// Returns the greatest value by `order`, such as the one with the latest timestamp. Of equal ones, that with the
+    /// greatest dot wins, so all replicas choose alike.
+    pub fn last(&self, mut order: impl FnMut(&V, &V) -> Ordering) -> Option<&V> {
+        self.ascending().map(|(_, value)| value).max_by(|one, other| order(one, other))
+    }
+
+    /// Replaces the siblings with the [last](Self::last) of them. See [`Self::reconcile`].
+    ///
+    /// # Errors
+    /// Those of [`Self::reconcile`].
+    pub fn lww(&mut self, actor: A, order: impl FnMut(&V, &V) -> Ordering) -> Result<Option<Dot<A>>, MintError<A>>
+    where
+        V: Clone,
+    {
+        let winner = self.last(order).filter(|_| self.len() > 1).cloned();
+        winner.map(|winner| self.update(&self.context(), actor, winner)).transpose()
+    }
+
+    /// Replaces the siblings with the value that `merge` makes of them, and returns its dot. It does nothing without a
+    /// conflict, so replicas can call it after every sync.
+    ///
+    /// Every value has a dot, so this is a write by coordinator `actor`. If two replicas reconcile concurrently, their
+    /// results are siblings, so `merge` should be idempotent.
+    ///
+    /// ```
+    /// use causal::{DvvSet, VersionVector};
+    /// let mut cart = DvvSet::new();
+    /// cart.update(&VersionVector::new(), "r", 3)?;
+    /// cart.update(&VersionVector::new(), "r", 5)?;
+    /// assert_eq!(cart.last(Ord::cmp), Some(&5));
+    /// cart.reconcile("r", |siblings| siblings.iter().fold(0, |all, bits| all | **bits))?;
+    /// assert_eq!(cart.map(|bits| format!("{bits:b}")).values().collect::<Vec<_>>(), ["111"]);
+    /// # Ok::<(), causal::MintError<&str>>(())
+    /// ```
+    ///
+    /// # Errors
+    /// [`MintError::Exhausted`] at [`MAX_COUNTER`]; the set is unchanged.
+    pub fn reconcile(&mut self, actor: A, merge: impl FnOnce(&[&V]) -> V) -> Result<Option<Dot<A>>, MintError<A>> {
+        let merged = (self.len() > 1).then(|| merge(&self.values().collect::<SmallVec<[&V; 4]>>()));
+        merged.map(|merged| self.update(&self.context(), actor, merged)).transpose()
+    }
+
+    /// Converts every value and keeps the dots. It is a local conversion, such as decoding, and no write: syncing the
+    /// result with a set that was converted differently is a [`DoubleSpentDot`].
+    #[must_use]
+    pub fn map<W>(&self, mut convert: impl FnMut(&V) -> W) -> DvvSet<A, W> {
+        let mut set = DvvSet::new();
+        for (actor, Row { counter, values }) in self.rows.iter() {
+            set.rows.push(actor.clone(), Row { counter: *counter, values: values.iter().map(&mut convert).collect() });
+        }
+        set
+    }
+
     /// Returns whether this set has seen every dot of `context`.
     #[must_use]
     pub fn covers(&self, context: &VersionVector<A>) -> bool {
@@ -276,6 +331,26 @@ mod tests {
     use super::{DvvSet, Row};
     use crate::{MAX_COUNTER, MintError, VersionVector, dvv};
     use smallvec::smallvec;
+
+    #[test]
+    fn a_resolution_replaces_the_siblings_it_saw_in_every_order_of_syncs_and_keeps_a_concurrent_write() {
+        let write = |actor, value: (u8, char)| {
+            let mut set = DvvSet::new();
+            set.update(&VersionVector::new(), actor, value).map(|_| set).unwrap()
+        };
+        let [a, b, c] = [("a", (2, 'a')), ("b", (2, 'b')), ("c", (1, 'c'))].map(|(actor, value)| write(actor, value));
+        let by_time = |one: &(u8, char), other: &(u8, char)| one.0.cmp(&other.0);
+        let mut resolved = a.clone();
+        assert_eq!(resolved.lww("a", by_time), Ok(None));
+        resolved.sync(&b).unwrap();
+        assert_eq!(resolved.lww("a", by_time).unwrap().map(|dot| dot.counter), Some(2));
+        for order in [[&a, &b, &c, &resolved], [&resolved, &c, &b, &a], [&c, &a, &resolved, &b]] {
+            let mut all = DvvSet::new();
+            assert!(order.into_iter().all(|other| all.sync(other).is_ok()));
+            assert!(all.values().eq(&[(2, 'b'), (1, 'c')]));
+            assert!(all.map(|value| value.1).dots().eq(all.dots()));
+        }
+    }
 
     #[test]
     fn the_last_counter_is_the_last_write_and_nothing_wraps() {

@@ -126,10 +126,16 @@ impl IntervalSet {
         assert!(0 < run.first && run.last <= MAX_COUNTER, "{IN_RANGE}");
         assert!(run.first <= run.last, "a run has at least one counter");
         if run.first > self.max() {
-            self.push(run);
-        } else {
-            self.union(&Self { runs: SmallVec::from([run]) });
+            return self.push(run);
         }
+        let from = self.runs.partition_point(|it| it.last + 1 < run.first);
+        let to = self.runs.partition_point(|it| it.first <= run.last + 1);
+        if from == to {
+            return self.runs.insert(from, run);
+        }
+        self.runs[from] =
+            Run { first: run.first.min(self.runs[from].first), last: run.last.max(self.runs[to - 1].last) };
+        self.runs.drain(from + 1..to);
     }
 
     /// Appends a run that lies beyond everything in the set, joining it to the last one if they touch.
@@ -144,6 +150,9 @@ impl IntervalSet {
     pub fn union(&mut self, other: &Self) {
         if other.runs.first().is_some_and(|run| run.first > self.max()) {
             return other.runs.iter().for_each(|run| self.push(*run)); // all beyond our last run
+        }
+        if other.runs.len() <= 2 {
+            return other.runs.iter().for_each(|run| self.insert_run(*run));
         }
         if self.covers(other) {
             return;

@@ -47,17 +47,20 @@
 //! Operations are named as in the papers: `sync`, `context` (the papers' *join*), `discard`, `event`, `update`.
 //!
 //! `no_std` with `alloc`; no heap allocation for up to four actors without gaps and one sibling. Features: `token`
-//! (default), `hmac` (sealed tokens), `serde`, `uuid`.
+//! (default), `hmac` (sealed tokens), `serde`, `uuid`, `std` (random actors, and a lease in a file).
 #![no_std]
 #![forbid(unsafe_code)]
 
 extern crate alloc;
+#[cfg(feature = "std")]
+extern crate std;
 
-#[cfg(doctest)]
+#[cfg(all(doctest, feature = "std"))]
 #[doc = include_str!("../README.md")]
 struct Readme;
 
 mod actor;
+mod actor_id;
 mod actor_map;
 mod causality;
 mod codec;
@@ -66,11 +69,15 @@ mod dot;
 mod dot_fun;
 pub mod dvv;
 mod dvv_set;
+#[cfg(all(feature = "std", any(unix, windows)))]
+mod file_lease;
 mod hlc;
 mod incarnation;
 mod interval_set;
 mod minter;
 mod node_clock;
+#[cfg(feature = "std")]
+mod owned_file;
 #[cfg(feature = "serde")]
 mod serde_form;
 mod siblings;
@@ -82,6 +89,7 @@ mod versions;
 mod watermarks;
 
 pub use actor::{Actor, ActorBytes, MAX_TEXT_ACTOR_BYTES};
+pub use actor_id::ActorId;
 pub use causality::Causality;
 pub use codec::{DecodeError, Reader, Reason};
 pub use context::CausalContext;
@@ -89,11 +97,15 @@ pub use dot::{Dot, DoubleSpentDot, MAX_COUNTER};
 pub use dot_fun::{DotFun, EventSet, JoinOutcome};
 pub use dvv::Dvv;
 pub use dvv_set::DvvSet;
+#[cfg(all(feature = "std", any(unix, windows)))]
+pub use file_lease::FileLease;
 pub use hlc::{FarFuture, Hlc, HybridClock};
 pub use incarnation::Incarnation;
 pub use interval_set::{IntervalSet, Run};
 pub use minter::{Lease, Leased, MintError, Minter, NoSuccessor, Once};
 pub use node_clock::{NodeClock, Stripped};
+#[cfg(feature = "std")]
+pub use owned_file::{Loaded, OwnedFile};
 pub use siblings::Siblings;
 #[cfg(feature = "hmac")]
 pub use token::Seal;

@@ -3,8 +3,8 @@
 //! An actor that loses track of its counter reuses dots. Three guards cover different causes:
 //!
 //! - *A crash loses the tail of a file.* Counters are used only within a lease that the host has made durable.
-//! - *A backup is restored or a directory copied.* This rolls back the lease too. A host that cannot rule it out takes
-//!   a new actor at every start: [`Minter::open_anew`], or [`Minter::once`] with a fresh UUID.
+//! - *A backup is restored or a directory copied.* This rolls back the lease too. `FileLease` notices that. Other
+//!   hosts that cannot rule it out take a new actor at every start: [`Minter::open_anew`], or [`Minter::once`] with a fresh UUID.
 //! - *The rollback is detected later.* A history with a counter that the actor has not minted is
 //!   [`MintError::Amnesia`], and the host switches to a new actor ([`Minter::renew`]). Dots reused before then are
 //!   reported as a [`DoubleSpentDot`](crate::DoubleSpentDot) when both values meet in a merge.
@@ -21,65 +21,7 @@ use crate::{Actor, Dot, EventSet, MAX_COUNTER};
 /// Durable storage for a [`Minter`]'s actor and counter, provided by the host application.
 ///
 /// Only one process may use a lease at a time; two would mint the same dots.
-///
-/// ```
-/// use causal::{Incarnation, Lease, Leased, Minter};
-///
-/// /// One line in a file: node, incarnation, counter.
-/// struct File(std::path::PathBuf);
-///
-/// impl File {
-///     fn read(&self) -> std::io::Result<Leased<Incarnation<String>>> {
-///         let text = std::fs::read_to_string(&self.0)?;
-///         let mut words = text.split_whitespace();
-///         let mut word = || words.next().ok_or(std::io::ErrorKind::InvalidData);
-///         let node = word()?.to_owned();
-///         let number = word()?.parse().map_err(|_| std::io::ErrorKind::InvalidData)?;
-///         let through = word()?.parse().map_err(|_| std::io::ErrorKind::InvalidData)?;
-///         Ok(Leased { actor: Incarnation { node, number }, through })
-///     }
-///     fn write(&self, leased: &Leased<Incarnation<String>>) -> std::io::Result<()> {
-///         let Incarnation { node, number } = &leased.actor;
-///         let new = self.0.with_extension("new");
-///         std::fs::write(&new, format!("{node} {number} {}", leased.through))?;
-///         std::fs::File::open(&new)?.sync_all()?;
-///         std::fs::rename(&new, &self.0)?;
-///         let folder = self.0.parent().ok_or(std::io::ErrorKind::NotFound)?;
-///         std::fs::File::open(folder)?.sync_all()
-///     }
-/// }
-///
-/// impl Lease<Incarnation<String>> for File {
-///     type Error = std::io::Error;
-///     fn load(&mut self) -> std::io::Result<Leased<Incarnation<String>>> {
-///         match self.read() {
-///             Err(e) if e.kind() == std::io::ErrorKind::NotFound => {
-///                 let node = "phone".to_owned();         // must never be reused: prefer a random UUID
-///                 let leased = Leased { actor: Incarnation { node, number: 1 }, through: 0 };
-///                 self.write(&leased).map(|()| leased)
-///             }
-///             read => read,
-///         }
-///     }
-///     fn extend(&mut self, through: u64) -> std::io::Result<()> {
-///         let actor = self.read()?.actor;
-///         self.write(&Leased { actor, through })
-///     }
-///     fn renew(&mut self) -> std::io::Result<Incarnation<String>> {
-///         let actor = self.read()?.actor.next().ok_or(std::io::ErrorKind::StorageFull)?;
-///         self.write(&Leased { actor: actor.clone(), through: 0 }).map(|()| actor)
-///     }
-/// }
-///
-/// # let path = std::env::temp_dir().join(format!("causal-lease-{}", std::process::id()));
-/// let mut minter = Minter::open(File(path.clone()))?;
-/// assert_eq!(minter.mint()?.counter, 1);
-/// drop(minter);                                          // a crash: leased counters are never reused
-/// let mut minter = Minter::open(File(path.clone()))?;
-/// assert_eq!(minter.mint()?.counter, Minter::<Incarnation<String>, File>::DEFAULT_BLOCK + 1);
-/// # std::fs::remove_file(path)?;
-/// # Ok::<(), Box<dyn std::error::Error>>(())
-/// ```
+/// With the `std` feature, `FileLease` is one.
 pub trait Lease<A> {
     /// The storage error.
     type Error;
