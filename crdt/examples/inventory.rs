@@ -1,4 +1,6 @@
 //! Two shops sell from one stock without coordination, and a bounded counter stops them from overselling.
+//!
+//! A bounded counter is a plain lattice without dots. Its rights belong to named owners, so it needs no `Durable`.
 
 use crdt::{BoundedCounter, Error, Owner};
 

@@ -5,56 +5,35 @@
 //! $ cargo run -p crdt --example typing -- connect 127.0.0.1:7171 bob      # in another terminal
 //! ```
 //!
-//! Each process accepts `insert 0 Hello`, `remove 0..2`, `show`, `offline`, `online` and `quit`. Without arguments, the
+//! Each process accepts `insert 0 Hello`, `remove 0..2`, `undo`, `show`, `offline`, `online` and `quit`. Without arguments, the
 //! example starts both processes and has them type concurrently at the same position.
 //!
-//! Each frame on the socket is a four-byte big-endian length and an encoded delta. A delta holds one edit, or the whole
-//! state when a process comes online. Receiving a change twice is harmless.
+//! Each keeps its text in the directory that it is given, and they sync through a `SyncSession` over TCP.
 
 use std::error::Error;
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{TcpListener, TcpStream};
+use std::path::Path;
 use std::process::{Child, ChildStdin, ChildStdout, Command, Stdio};
 use std::sync::mpsc::{Sender, channel};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use causal::Minter;
-use crdt::{Delta, Replica, State, Text};
+use crdt::prelude::*;
 
 type Outcome<T> = Result<T, Box<dyn Error>>;
-type Shared = Text<String>;
-
-/// The longest frame that is accepted.
-const MAX_FRAME_BYTES: usize = 16 * 1024 * 1024;
 
 enum News {
     Typed(String),
-    Frame(Vec<u8>),
+    Received(Vec<u8>),
     Closed,
 }
 
-fn send(socket: &mut TcpStream, delta: &Delta<Shared>) -> Outcome<()> {
-    let bytes = delta.to_bytes();
-    socket.write_all(&u32::try_from(bytes.len())?.to_be_bytes())?;
-    Ok(socket.write_all(&bytes)?)
-}
-
-fn read_frame(socket: &mut TcpStream) -> Outcome<Vec<u8>> {
-    let mut length = [0; 4];
-    socket.read_exact(&mut length)?;
-    let length = u32::from_be_bytes(length) as usize;
-    if length > MAX_FRAME_BYTES {
-        return Err(format!("a frame of {length} bytes; {MAX_FRAME_BYTES} are allowed").into());
-    }
-    let mut frame = vec![0; length];
-    socket.read_exact(&mut frame)?;
-    Ok(frame)
-}
-
+/// Reads on a thread of its own, so that two peers that both write much do not block each other.
 fn listen_to(mut socket: TcpStream, news: &Sender<News>) {
-    while let Ok(frame) = read_frame(&mut socket) {
-        if news.send(News::Frame(frame)).is_err() {
+    let mut buffer = vec![0; 64 * 1024];
+    while let Ok(count @ 1..) = socket.read(&mut buffer) {
+        if news.send(News::Received(buffer[..count].to_vec())).is_err() {
             return;
         }
     }
@@ -67,7 +46,7 @@ fn range(text: &str) -> Option<std::ops::Range<usize>> {
 }
 
 /// Runs one of the two editors.
-fn edit(name: &str, mut socket: TcpStream) -> Outcome<()> {
+fn edit(directory: &str, mut socket: TcpStream) -> Outcome<()> {
     let (sender, news) = channel();
     let (from_socket, from_keyboard) = (socket.try_clone()?, sender.clone());
     thread::spawn(move || listen_to(from_socket, &sender));
@@ -76,42 +55,41 @@ fn edit(name: &str, mut socket: TcpStream) -> Outcome<()> {
         lines.try_for_each(|line| from_keyboard.send(News::Typed(line)))
     });
 
-    let mut text = Replica::<Shared>::new(Minter::once(name.to_owned()));
-    let (mut is_online, mut held_back) = (true, Vec::new());
+    let (mut text, mut session) = (Durable::<Text>::open(directory)?, SyncSession::new());
+    let name = Path::new(directory).file_name().unwrap_or_default().display();
+    let (mut is_online, mut received) = (true, Vec::new());
+    socket.write_all(&session.poll(&mut text)?)?;
     for event in news {
         match event {
-            News::Closed => return Ok(()),
-            News::Frame(frame) if is_online => text.apply(&Delta::from_bytes(&frame)?)?,
-            News::Frame(frame) => held_back.push(frame),
+            News::Closed => break,
+            News::Received(bytes) => received.extend(bytes),
             News::Typed(line) => {
                 let (command, rest) = line.split_once(' ').unwrap_or((&line, ""));
                 let done = match (command, rest.split_once(' ')) {
-                    ("insert", Some((at, new))) => match at.parse() {
-                        Ok(at) => Some(text.edit(|text| text.insert(at, new))),
-                        Err(_) => None,
-                    },
+                    ("insert", Some((at, new))) => at.parse().ok().map(|at| text.edit(|text| text.insert(at, new))),
                     ("remove", None) => range(rest).map(|range| text.edit(|text| text.remove(range))),
-                    ("offline" | "online" | "show", None) => {
-                        is_online = if command == "show" { is_online } else { command == "online" };
-                        for frame in held_back.drain(..if is_online { held_back.len() } else { 0 }) {
-                            text.apply(&Delta::from_bytes(&frame)?)?;
-                        }
-                        if command == "online" {
-                            send(&mut socket, &text.state().diff(&State::<Shared>::new().digest()))?;
-                        }
-                        Some(Ok(Delta::default()))
+                    ("undo", None) => Some(text.undo().map(drop)),
+                    ("show", None) => Some(Ok(())),
+                    ("offline" | "online", None) => {
+                        is_online = command == "online";
+                        Some(Ok(()))
                     }
-                    ("quit", None) => return Ok(()),
+                    ("quit", None) => break,
                     _ => None,
                 };
                 match done {
-                    Some(Ok(delta)) if is_online && !delta.is_empty() => send(&mut socket, &delta)?,
-                    Some(Ok(_)) => {}
+                    Some(Ok(())) => {}
                     Some(Err(why)) => eprintln!("{name}: {why}"),
-                    None => eprintln!("{name}: insert INDEX TEXT, remove FROM..TO, show, offline, online or quit"),
+                    None => {
+                        eprintln!("{name}: insert INDEX TEXT, remove FROM..TO, undo, show, offline, online or quit")
+                    }
                 }
-                println!("{name}: {}", **text.state());
+                println!("{name}: {}", *text);
             }
+        }
+        if is_online {
+            session.receive(&mut text, &std::mem::take(&mut received))?;
+            socket.write_all(&session.poll(&mut text)?)?;
         }
     }
     Ok(())
@@ -145,16 +123,16 @@ impl Editor {
         self.read()
     }
 
-    /// Waits until the editor shows `text`.
-    fn waits_for(&mut self, text: &str) -> Outcome<String> {
+    /// Waits until the editor shows all these words.
+    fn waits_for(&mut self, words: &[&str]) -> Outcome<String> {
         let until = Instant::now() + Duration::from_secs(20);
         loop {
             let shown = self.types("show")?;
-            if shown.ends_with(text) {
+            if words.iter().all(|word| shown.contains(word)) {
                 return Ok(shown);
             }
             if Instant::now() > until {
-                return Err(format!("{shown:?} does not become {text:?}").into());
+                return Err(format!("{shown:?} does not get {words:?}").into());
             }
             thread::sleep(Duration::from_millis(5));
         }
@@ -162,12 +140,14 @@ impl Editor {
 }
 
 fn demonstrate() -> Outcome<()> {
-    let mut ann = Editor::start(&["listen", "127.0.0.1:0", "ann"])?;
+    let home = tempfile::tempdir()?;
+    let [of_ann, of_bob] = ["ann", "bob"].map(|name| home.path().join(name).display().to_string());
+    let mut ann = Editor::start(&["listen", "127.0.0.1:0", &of_ann])?;
     let address = ann.read()?.rsplit(' ').next().ok_or("the child printed no address")?.to_owned();
-    let mut bob = Editor::start(&["connect", &address, "bob"])?;
+    let mut bob = Editor::start(&["connect", &address, &of_bob])?;
 
     println!("{}", ann.types("insert 0 The fox jumps.")?);
-    println!("{}", bob.waits_for("The fox jumps.")?);
+    println!("{}", bob.waits_for(&["The fox jumps."])?);
 
     println!("-- both go offline, and type at the same spot --");
     ann.types("offline")?;
@@ -184,8 +164,10 @@ fn demonstrate() -> Outcome<()> {
     println!("-- online again --");
     ann.types("online")?;
     bob.types("online")?;
-    println!("{}", ann.waits_for("The quick brown fox.")?);
-    println!("{}", bob.waits_for("The quick brown fox.")?);
+    // Their random actors decide which word comes first.
+    let merged = ann.waits_for(&["quick ", "brown ", "fox."])?;
+    bob.waits_for(&[merged.trim_start_matches("ann: ")])?;
+    println!("ann and bob agree, and neither \"quick\" nor \"brown\" is split");
     writeln!(ann.keyboard, "quit")?;
     ann.process.wait()?;
     bob.process.wait()?;
@@ -202,6 +184,6 @@ fn main() -> Outcome<()> {
             edit(name, listener.accept()?.0)
         }
         ["connect", address, name] => edit(name, TcpStream::connect(address)?),
-        _ => Err("usage: typing [listen ADDRESS NAME | connect ADDRESS NAME]".into()),
+        _ => Err("usage: typing [listen ADDRESS DIRECTORY | connect ADDRESS DIRECTORY]".into()),
     }
 }

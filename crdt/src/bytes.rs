@@ -14,16 +14,26 @@
 //! Equal states have equal bytes. The decoder rejects any other form, by encoding its result again and comparing.
 //! FORMAT.md specifies the format.
 
+mod by_field;
+pub(crate) mod change;
+pub(crate) mod frame;
 pub(crate) mod item;
 pub(crate) mod lattice;
+pub(crate) mod patch;
+mod saved;
 mod store;
+pub(crate) mod tagged;
+pub(crate) mod values;
 
 use std::collections::BTreeMap;
 
 use causal::{ActorBytes, CausalContext, DecodeError, Dot, Hlc, MAX_COUNTER, Reader, Reason};
 use xxhash_rust::xxh3::xxh3_64;
 
+use crate::bytes::change::{ChangeKind, Changes};
+use crate::bytes::tagged::{FieldReader, FieldWriter, OPAQUE};
 use crate::error::MAX_DEPTH;
+use crate::kernel::runs::overlap;
 use crate::{Delta, Digest, DotStore, Payload, State};
 
 pub(crate) use item::put_varint;
@@ -37,6 +47,7 @@ const LATTICE: u8 = 5;
 const DIGEST: u8 = 6;
 /// The kind of stored records. Only the context record has a header.
 const RECORD: u8 = 7;
+const SNAPSHOT: u8 = 8;
 
 /// Selects the places that [`StoreBytes::unload`] visits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -96,10 +107,35 @@ pub trait StoreBytes: DotStore<Actor: ActorBytes> {
     /// # Errors
     /// [`DecodeError`] if the path or the record is invalid.
     fn load(&mut self, path: &mut Reader<'_>, record: &[u8]) -> Result<(), DecodeError>;
+
+    /// Encodes the store as a field of a derived struct, so that an app that does not know its type can merge it. The
+    /// default is the plain encoding, which such an app refuses.
+    #[doc(hidden)]
+    fn write_tagged(&self, to: &mut StoreWriter<Self::Actor>) {
+        to.byte(OPAQUE);
+        self.write(to);
+    }
+
+    #[doc(hidden)]
+    fn read_tagged(from: &mut StoreReader<'_, Self::Actor>) -> Result<Self, DecodeError> {
+        from.tagged(OPAQUE, Self::read)
+    }
+
+    /// Reports the changes of a delta that was just merged, given what it added and what it removed.
+    #[doc(hidden)]
+    fn each_change(&self, effect: [&Self; 2], to: &mut Changes) {
+        if !effect.into_iter().all(Self::is_bottom) {
+            to.push(ChangeKind::Value);
+        }
+    }
 }
 
 /// A payload with a binary encoding.
 pub trait PayloadBytes<A>: Payload<A> {
+    /// Whether it is the payload of counters, which every app knows.
+    #[doc(hidden)]
+    const IS_NUMBER: bool = false;
+
     /// Appends the name of the payload's type.
     fn name(out: &mut String);
 
@@ -123,12 +159,15 @@ pub struct StoreWriter<A> {
     /// The last counter written, by actor.
     last: Vec<u64>,
     stamp: u64,
+    fields: FieldWriter,
+    pub(crate) is_snapshot: bool,
 }
 
 impl<A: ActorBytes> StoreWriter<A> {
     fn new(context: &CausalContext<A>) -> Self {
         let numbers: BTreeMap<A, u32> = context.iter().map(|(actor, _)| actor.clone()).zip(0..).collect();
-        Self { out: Vec::new(), last: vec![0; numbers.len()], numbers, others: Vec::new(), stamp: 0 }
+        let (last, fields) = (vec![0; numbers.len()], FieldWriter::default());
+        Self { out: Vec::new(), last, numbers, others: Vec::new(), stamp: 0, fields, is_snapshot: false }
     }
 
     /// Writes a byte.
@@ -205,9 +244,7 @@ impl<A: ActorBytes> StoreWriter<A> {
 
     fn finish(self, kind: u8, name: &str, context: &CausalContext<A>) -> Vec<u8> {
         let mut out = header(kind, name);
-        let context = context.to_bytes();
-        item::put_varint(context.len() as u64, &mut out);
-        out.extend_from_slice(&context);
+        put_counted(&context.to_bytes(), &mut out);
         self.append_to(&mut out);
         out
     }
@@ -224,6 +261,7 @@ pub struct StoreReader<'a, A> {
     /// The kind being read. A record is one place of a state whose context is stored separately.
     kind: u8,
     depth: u16,
+    fields: FieldReader,
 }
 
 impl<'a, A: ActorBytes> StoreReader<'a, A> {
@@ -245,7 +283,7 @@ impl<'a, A: ActorBytes> StoreReader<'a, A> {
             actors.push(A::read(&mut from)?);
         }
         let last = vec![0; actors.len()];
-        Ok(Self { from, context, actors, last, stamp: 0, kind, depth: 0 })
+        Ok(Self { from, context, actors, last, stamp: 0, kind, depth: 0, fields: FieldReader::default() })
     }
 
     /// Returns an error that rejects the last value read for `reason`.
@@ -332,13 +370,13 @@ impl<'a, A: ActorBytes> StoreReader<'a, A> {
         self.kind == DELTA
     }
 
+    pub(crate) fn is_snapshot(&self) -> bool {
+        self.kind == SNAPSHOT
+    }
+
     /// Returns whether the context holds all these counters of an actor.
     pub(crate) fn has_seen(&self, actor: &A, first: u64, last: u64) -> bool {
-        if self.kind == RECORD {
-            return true;
-        }
-        let runs = self.context.of(actor).map(causal::IntervalSet::runs).unwrap_or_default();
-        runs.get(runs.partition_point(|run| run.last < first)).is_some_and(|run| run.first <= first && last <= run.last)
+        self.kind == RECORD || overlap(&self.context, actor, causal::Run { first, last }).0
     }
 
     /// Reads a live dot, which must be in the context.
@@ -397,7 +435,8 @@ fn canonical<T>(bytes: &[u8], value: T, write: impl FnOnce(&T) -> Vec<u8>) -> Re
 }
 
 /// Decodes the record of a place whose path has been fully consumed.
-pub(crate) fn read_record<S: StoreBytes>(path: &Reader<'_>, record: &[u8]) -> Result<S, DecodeError> {
+#[doc(hidden)]
+pub fn read_record<S: StoreBytes>(path: &Reader<'_>, record: &[u8]) -> Result<S, DecodeError> {
     if !path.rest().is_empty() {
         return Err(path.refuse(Reason::NotCanonical));
     }
@@ -407,6 +446,8 @@ pub(crate) fn read_record<S: StoreBytes>(path: &Reader<'_>, record: &[u8]) -> Re
 
 impl<S: StoreBytes> State<S> {
     /// Encodes the state canonically: equal states have equal bytes. O(n).
+    ///
+    /// The bytes have no checksum. For a file, use [`Self::save`].
     ///
     /// ```
     /// use causal::Minter;
@@ -434,8 +475,20 @@ impl<S: StoreBytes> State<S> {
     /// [`DecodeError`] for anything but the canonical bytes of a state of this type.
     pub fn from_bytes(bytes: &[u8]) -> Result<Self, DecodeError> {
         let mut reader = StoreReader::new(bytes, STATE, &name_of::<S>())?;
-        let store = S::read(&mut reader)?;
-        canonical(bytes, Self::from_parts(store, reader.context), Self::to_bytes)
+        canonical(bytes, Self::from_parts(S::read(&mut reader)?, reader.context), Self::to_bytes)
+    }
+
+    /// Encodes the state as a snapshot, which has its sequences in order and so loads faster.
+    pub(crate) fn to_snapshot(&self) -> Vec<u8> {
+        let mut writer = StoreWriter { is_snapshot: true, ..StoreWriter::new(self.context()) };
+        (**self).write(&mut writer);
+        writer.finish(SNAPSHOT, &name_of::<S>(), self.context())
+    }
+
+    /// Decodes a snapshot that a checksum has verified.
+    pub(crate) fn from_snapshot(bytes: &[u8]) -> Result<Self, DecodeError> {
+        let mut reader = StoreReader::new(bytes, SNAPSHOT, &name_of::<S>())?;
+        Ok(Self::from_parts(S::read(&mut reader)?, reader.context))
     }
 }
 
@@ -454,10 +507,14 @@ impl<S: StoreBytes> Delta<S> {
     /// # Errors
     /// [`DecodeError`] for anything but the bytes of a delta of this type.
     pub fn from_bytes(bytes: &[u8]) -> Result<Self, DecodeError> {
+        canonical(bytes, Self::from_own_bytes(bytes)?, Self::to_bytes)
+    }
+
+    /// Decodes bytes that a checksum has verified, without checking that they are canonical.
+    pub(crate) fn from_own_bytes(bytes: &[u8]) -> Result<Self, DecodeError> {
         let mut reader = StoreReader::new(bytes, DELTA, &name_of::<S>())?;
         let is_named = reader.byte()? == 1;
-        let store = S::read(&mut reader)?;
-        canonical(bytes, Self::from_parts(store, reader.context, is_named), Self::to_bytes)
+        Ok(Self::from_parts(S::read(&mut reader)?, reader.context, is_named))
     }
 }
 
@@ -467,10 +524,7 @@ impl<S: StoreBytes> Digest<S> {
     pub fn to_bytes(&self) -> Vec<u8> {
         let (context, live) = self.parts();
         let mut out = header(DIGEST, &name_of::<S>());
-        for part in [context.to_bytes(), live.to_bytes()] {
-            item::put_varint(part.len() as u64, &mut out);
-            out.extend_from_slice(&part);
-        }
+        [context, live].iter().for_each(|part| put_counted(&part.to_bytes(), &mut out));
         out
     }
 
@@ -487,6 +541,27 @@ impl<S: StoreBytes> Digest<S> {
     }
 }
 
+/// Appends a length and that many bytes.
+pub(crate) fn put_counted(bytes: &[u8], out: &mut Vec<u8>) {
+    put_varint(bytes.len() as u64, out);
+    out.extend_from_slice(bytes);
+}
+
+/// Returns the hash of a type's name, as headers have it.
+pub(crate) fn type_hash<S: StoreBytes>() -> [u8; 3] {
+    let [.., x, y, z] = xxh3_64(name_of::<S>().as_bytes()).to_be_bytes();
+    [x, y, z]
+}
+
+/// Implements `unload` for a store that is kept as one record.
+#[doc(hidden)]
+pub fn unload_whole<S: StoreBytes>(store: &S, wanted: Wanted, path: &[u8], visit: &mut Visit<'_>) {
+    if wanted == Wanted::Places {
+        let record = || Place::Lives(StoreWriter::record(|to| store.write(to)));
+        visit(path, if store.is_bottom() { Place::Empty } else { record() });
+    }
+}
+
 /// The header of the records of an object of this type.
 pub(crate) fn records_header<S: StoreBytes>() -> Vec<u8> {
     header(RECORD, &name_of::<S>())
@@ -495,79 +570,4 @@ pub(crate) fn records_header<S: StoreBytes>() -> Vec<u8> {
 /// The header of the records of a lattice of this type.
 pub(crate) fn lattice_records_header<L: LatticeBytes>() -> Vec<u8> {
     header(RECORD, &L::name())
-}
-
-/// Implements [`StoreBytes`] field by field for a struct that uses [`dot_store!`](crate::dot_store). The name is part
-/// of the format, so a type with different fields needs a different name.
-///
-/// ```
-/// use causal::{Actor, ActorBytes, Minter};
-/// use crdt::{Counter, EwFlag, Replica, State, dot_store, store_bytes};
-///
-/// #[derive(Clone, Debug, Default, PartialEq)]
-/// struct Post {
-///     likes: Counter<u64>,
-///     pinned: EwFlag<u64>,
-/// }
-/// dot_store!(Post<> by u64 { likes: Counter<u64>, pinned: EwFlag<u64> });
-/// store_bytes!(Post<> by u64, "post" { likes: Counter<u64>, pinned: EwFlag<u64> });
-///
-/// let mut post = Replica::<Post>::new(Minter::once(7));
-/// let _ = post.edit(|post| post.field(|post| &post.likes, |post| &mut post.likes).add(1))?;
-/// assert_eq!(State::from_bytes(&post.state().to_bytes())?, *post.state());
-/// # Ok::<(), crdt::Error<u64>>(())
-/// ```
-#[macro_export]
-macro_rules! store_bytes {
-    ($name:ident<$($parameter:ident $(: $bound:path)?),*> by $actor:ty, $title:literal $(, where [$($clause:tt)*])? { $($field:ident: $store:ty),+ $(,)? }) => {
-        impl<$($parameter $(: $bound)?),*> $crate::StoreBytes for $name<$($parameter),*> $(where $($clause)*)? {
-            const HAS_TREES: bool = $(<$store as $crate::StoreBytes>::HAS_TREES)||+;
-
-            fn name(out: &mut String) {
-                out.push_str($title);
-                let mut separator = '(';
-                $(
-                    out.push(std::mem::replace(&mut separator, ','));
-                    <$store as $crate::StoreBytes>::name(out);
-                )+
-                out.push(')');
-            }
-
-            fn write(&self, to: &mut $crate::StoreWriter<$actor>) {
-                $($crate::StoreBytes::write(&self.$field, to);)+
-            }
-
-            fn read(from: &mut $crate::StoreReader<'_, $actor>) -> Result<Self, $crate::causal::DecodeError> {
-                Ok(Self { $($field: <$store as $crate::StoreBytes>::read(from)?),+ })
-            }
-
-            fn unload(&self, wanted: $crate::Wanted, path: &mut Vec<u8>, visit: &mut $crate::Visit<'_>) {
-                let mut field = 0;
-                $(
-                    path.push(field);
-                    $crate::StoreBytes::unload(&self.$field, wanted, path, visit);
-                    path.pop();
-                    field += 1;
-                )+
-                let _ = field;
-            }
-
-            fn load(
-                &mut self,
-                path: &mut $crate::causal::Reader<'_>,
-                record: &[u8],
-            ) -> Result<(), $crate::causal::DecodeError> {
-                let [wanted] = path.array()?;
-                let mut field = 0;
-                $(
-                    if field == wanted {
-                        return $crate::StoreBytes::load(&mut self.$field, path, record);
-                    }
-                    field += 1;
-                )+
-                let _ = field;
-                Err(path.refuse($crate::causal::Reason::NotCanonical))
-            }
-        }
-    };
 }

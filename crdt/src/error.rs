@@ -24,7 +24,7 @@ pub enum Error<A> {
     Exhausted(A),
     /// No dot could be leased from the host.
     Lease(String),
-    /// The records of a stored object could not be read or written, or are damaged.
+    /// Storage could not be read or written or is damaged, or a value cannot be stored.
     Records(String),
     /// A timestamp is too far ahead of this replica's wall clock.
     FarFuture(FarFuture),
@@ -32,7 +32,7 @@ pub enum Error<A> {
     Overflow,
     /// An edit nests boxes deeper than [`MAX_DEPTH`](crate::MAX_DEPTH).
     TooDeep,
-    /// An index is out of range for a sequence.
+    /// An index is out of range for a sequence, or inside a character.
     OutOfRange {
         /// The requested index.
         index: usize,
@@ -48,7 +48,7 @@ pub enum Error<A> {
     /// The token is damaged, too long, or from a newer release.
     #[cfg(feature = "token")]
     Token(causal::TokenError),
-    /// The token's client has seen writes that this replica lacks. Merge those first.
+    /// A token's client, or the sender of a digest, has seen writes that this replica lacks. Merge those first.
     Behind,
     /// The object has changed since the token was issued, and the edit cannot apply to what the client saw. Read again.
     Stale,
@@ -79,6 +79,9 @@ impl<A: fmt::Debug> fmt::Display for Error<A> {
             Error::FarFuture(why) => why.fmt(f),
             Error::Overflow => write!(f, "the number would overflow"),
             Error::TooDeep => write!(f, "the edit nests more than {} levels deep", crate::MAX_DEPTH),
+            Error::OutOfRange { index, len } if index < len => {
+                write!(f, "index {index} is inside a character, or starts a reversed range")
+            }
             Error::OutOfRange { index, len } => write!(f, "index {index} is out of range for length {len}"),
             Error::Rights(Shortage { wanted, held, holders }) => {
                 write!(f, "{wanted} rights are needed and {held} are here: {} are missing", wanted - held)?;
@@ -134,3 +137,58 @@ impl<A> Error<A> {
 
 /// The maximum nesting depth of recursive types, both encoded and in memory. See [`Boxed`](crate::Boxed).
 pub const MAX_DEPTH: u16 = 100;
+
+/// The reason that two replicas could not sync. What was received before it stays merged.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum SyncError<A> {
+    /// The bytes were damaged, lost or repeated on their way, or are not those of the sync protocol.
+    Damaged(String),
+    /// The peer has another type of object, or a field with another type.
+    OtherType,
+    /// The peer speaks this version of the protocol, which is newer.
+    OtherVersion(u8),
+    /// A message has this many bytes, which exceeds the limit.
+    TooLong(u64),
+    /// The replicas hold different edits of one actor under the same dots. Merging them would lose both.
+    ActorReused,
+    /// The local replica could not store or merge a change.
+    Replica(Error<A>),
+}
+
+impl<A: fmt::Debug> fmt::Display for SyncError<A> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Damaged(why) => write!(f, "the peer's bytes are damaged: {why}; connect again with a new session"),
+            Self::OtherType => write!(f, "the peer has another type of object, or a field with another type"),
+            Self::OtherVersion(version) => write!(f, "the peer speaks version {version} of the sync protocol; upgrade"),
+            Self::TooLong(bytes) => write!(f, "a sync message of {bytes} bytes exceeds the limit"),
+            Self::ActorReused => write!(
+                f,
+                "two replicas have made different edits as one actor, so they cannot merge; copy one's values into a new replica"
+            ),
+            Self::Replica(why) => why.fmt(f),
+        }
+    }
+}
+
+impl<A: fmt::Debug> std::error::Error for SyncError<A> {}
+
+impl<A> From<Error<A>> for SyncError<A> {
+    fn from(why: Error<A>) -> Self {
+        match why {
+            Error::DoubleSpent(_) => Self::ActorReused,
+            Error::Decode(why) => why.into(),
+            why => Self::Replica(why),
+        }
+    }
+}
+
+impl<A> From<DecodeError> for SyncError<A> {
+    fn from(why: DecodeError) -> Self {
+        match why.reason {
+            causal::Reason::OtherKind(_) => Self::OtherType,
+            _ => Self::Damaged(format!("cannot decode {why}")),
+        }
+    }
+}

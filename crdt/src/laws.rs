@@ -56,8 +56,12 @@
 
 mod composite;
 mod diagram;
+mod editor;
 mod exhaustive;
+#[cfg(feature = "json")]
+mod json;
 mod lattices;
+mod list;
 mod nested;
 mod run;
 mod schedule;
@@ -74,7 +78,11 @@ use causal::Hlc;
 pub use quickcheck::{Arbitrary, Gen};
 
 pub use composite::Writing as DocumentWriting;
+pub use editor::{Compacting, Cursors, Mirrored, Undoing, WithUndo};
+#[cfg(feature = "json")]
+pub use json::JsonEdit;
 pub use lattices::{Owned, SpecifiedLattice};
+pub use list::Arranging;
 pub use nested::{In, Nested};
 pub use run::Failure;
 pub use schedule::{Mode, Step};

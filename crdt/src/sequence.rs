@@ -2,3 +2,4 @@
 
 pub(crate) mod rope;
 pub(crate) mod seq;
+pub(crate) mod text;

@@ -5,10 +5,12 @@
 //! look-up and two small records.
 //!
 //! ```text
-//! name 'c'                      version, kind 7 and type (the usual 4-byte header); the greatest timestamp issued
-//!                               or seen (8 bytes, big endian); the context
+//! name 'c'                      version, kind 7 (9 once it has synced) and type, as in every header; the greatest
+//!                               timestamp issued or seen (8 bytes, big endian); the context
 //! name 'p' path                 a place: its live dots and their payloads; paths sort like the keys in them
 //! name 'p' path more            a tree node of a sequence, a text, or the order of a sorted set
+//! name 'v'                      once it has synced: its version
+//! name 'h' number               and one of its latest changes; the number has 8 bytes, big endian
 //! ```
 //!
 //! An object's name is encoded as a key, so that no name is a prefix of another.
@@ -18,14 +20,17 @@
 //! a copy of their loaded nodes. Nothing is written before that.
 
 pub(crate) mod lattice;
+mod syncing;
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::fmt;
 
-use causal::{CausalContext, Hlc, Lease, Minter, Reader};
+use causal::{CausalContext, DoubleSpentDot, Hlc, Lease, Minter, Reader};
 
 use crate::bytes::records_header;
+use crate::kernel::twins::Retired;
+use crate::stored::syncing::Journal;
 use crate::{Delta, Edit, Error, KeyBytes, Place, Replica, State, StoreBytes, StoreReader, StoreWriter, Wanted};
 
 /// Ordered storage of small records.
@@ -81,7 +86,9 @@ impl Records for BTreeMap<Vec<u8>, Vec<u8>> {
 }
 
 /// A replica of an object in ordered storage. Each place is a record. Sequences, texts and the order of sorted sets are
-/// trees of records.
+/// trees of records. A derived struct or a [`List`](crate::List) is one record with all that it holds.
+///
+/// It can take part in the [sync protocol](crate::SyncSession), and from then on also stores its latest changes.
 ///
 /// ```
 /// use std::collections::BTreeMap;
@@ -100,6 +107,8 @@ pub struct Stored<S: StoreBytes, R> {
     records: R,
     prefix: Vec<u8>,
     is_broken: bool,
+    /// `None` until its first sync.
+    journal: Option<Journal<S::Actor>>,
 }
 
 impl<S: StoreBytes<Actor: Send + 'static>, R: Records> Stored<S, R> {
@@ -115,11 +124,11 @@ impl<S: StoreBytes<Actor: Send + 'static>, R: Records> Stored<S, R> {
         let mut prefix = Vec::new();
         name.to_vec().write_key(&mut prefix);
         let record = records.get(&[&prefix, &b"c"[..]].concat()).map_err(failed)?;
-        let header = records_header::<S>();
+        let has_synced = record.as_ref().is_some_and(|record| record.starts_with(&header::<S>(true)));
         let (clock, context) = match record {
             None => (Hlc(0), CausalContext::new()),
             Some(record) => {
-                let rest = record.strip_prefix(header.as_slice());
+                let rest = record.strip_prefix(header::<S>(has_synced).as_slice());
                 let rest = rest.ok_or(failed("the records belong to another type or release"))?;
                 let (clock, context) = rest.split_first_chunk().ok_or(failed("the context record is truncated"))?;
                 (Hlc(u64::from_be_bytes(*clock)), CausalContext::from_bytes(context).map_err(failed)?)
@@ -127,8 +136,17 @@ impl<S: StoreBytes<Actor: Send + 'static>, R: Records> Stored<S, R> {
         };
         let mut replica = Replica::recover(State::from_parts(S::default(), context), minter)?;
         replica.resume_at(clock);
-        Ok(Self { replica, records, prefix, is_broken: false })
+        let journal = has_synced.then(|| Journal::load(&records, &prefix)).transpose()?;
+        Ok(Self { replica, records, prefix, is_broken: false, journal })
     }
+}
+
+/// Returns the header of the context record. A release without the sync protocol would edit without keeping the history, so
+/// an object that has synced has another kind, which that release refuses.
+fn header<S: StoreBytes>(has_synced: bool) -> Vec<u8> {
+    let mut header = records_header::<S>();
+    header[0] += if has_synced { 2 } else { 0 };
+    header
 }
 
 const MISSING_NODE: &str = "a tree node's record is missing";
@@ -144,6 +162,9 @@ fn failed<A>(why: impl fmt::Display) -> Error<A> {
 
 /// Places by path and by whether they are [listed](Place::Listed), as one path can have both.
 type Places = BTreeMap<(Vec<u8>, bool), Place>;
+
+/// Encodes the delta of a write, if it is needed.
+type Encode<'a> = &'a dyn Fn() -> Vec<u8>;
 
 /// The places of a store, by path.
 fn places<S: StoreBytes>(store: &S) -> Places {
@@ -296,7 +317,7 @@ impl<S: StoreBytes, R: Records> Stored<S, R> {
         let at = self.replica.tick(wall_ms);
         let before = self.context().clone();
         let outcome = self.draft(at, &mut change).and_then(|touched| {
-            self.dry_run(|trial, replica| drop(trial.apply(&replica.drafted(touched.clone()))))
+            self.dry_run(|trial, replica| trial.rehearse(&replica.drafted(touched.clone())))
                 .inspect_err(|_| self.replica.discard_draft())?;
             let delta = self.replica.commit(touched);
             self.persist(&delta, before).map(|()| delta)
@@ -319,7 +340,7 @@ impl<S: StoreBytes, R: Records> Stored<S, R> {
             news.retain(|(path, is_listed), _| !is_loaded(&loaded, path, *is_listed));
             news.append(&mut missing(&**self.replica.state()));
             if news.is_empty() {
-                return done.map(|()| touched);
+                return done.map(|_| touched);
             }
             if let Err(why) = self.load(&news) {
                 self.replica.discard_draft();
@@ -375,17 +396,28 @@ impl<S: StoreBytes, R: Records> Stored<S, R> {
         let before = self.context().clone();
         let loaded = if delta.is_named() {
             let loaded = self.load(&places(delta.touched()));
-            loaded.and_then(|()| self.dry_run(|trial, _| drop(trial.apply(delta))))
+            loaded
+                .and_then(|()| self.dry_run(|trial, _| trial.rehearse(delta)))
+                .and_then(|()| self.scan_for_twins(delta))
         } else {
             self.load_records(&[]).map(|store| *self.replica.state_mut().store_mut() = store)
         };
         let whole = if delta.is_named() { None } else { Some(places(&**self.replica.state())) };
         let outcome = loaded.and_then(|()| apply(&mut self.replica)).and_then(|()| match whole {
             None => self.persist(delta, before),
-            Some(whole) => self.persist_all(whole, before),
+            Some(whole) => self.persist_all(whole, before, &|| delta.to_bytes()),
         });
         self.forget();
         outcome
+    }
+
+    /// Reads the whole object if a delta has dots that only that can acquit. The loaded part would not show a twin.
+    fn scan_for_twins(&mut self, delta: &Delta<S>) -> Result<(), Error<S::Actor>> {
+        let suspects = self.replica.state().suspects(delta.touched());
+        if self.replica.state().retired.first_unknown(&suspects).is_some() {
+            self.replica.state_mut().retired = Retired::of(&self.load_under(&[])?, self.context());
+        }
+        self.replica.state().retired.first_unknown(&suspects).map_or(Ok(()), |dot| Err(DoubleSpentDot(dot).into()))
     }
 
     /// Merges a whole state, like [`Replica::merge`]. O(n).
@@ -397,7 +429,8 @@ impl<S: StoreBytes, R: Records> Stored<S, R> {
         let before = self.context().clone();
         *self.replica.state_mut().store_mut() = self.load_records(&[])?;
         let whole = places(&**self.replica.state());
-        let outcome = self.replica.merge(other).and_then(|()| self.persist_all(whole, before));
+        let outcome =
+            self.replica.merge(other).and_then(|()| self.persist_all(whole, before, &|| other.to_delta().to_bytes()));
         self.forget();
         outcome
     }
@@ -457,18 +490,29 @@ impl<S: StoreBytes, R: Records> Stored<S, R> {
             changed.insert(key, is);
         }
         changed.extend(now.into_iter().filter(|(_, place)| matches!(place, Place::Node(_))));
-        self.write(changed, before)
+        self.write(changed, before, &|| delta.to_bytes())
     }
 
     /// Writes all places that differ from `was`.
-    fn persist_all(&mut self, was: Places, before: CausalContext<S::Actor>) -> Result<(), Error<S::Actor>> {
+    fn persist_all(
+        &mut self,
+        was: Places,
+        before: CausalContext<S::Actor>,
+        delta: Encode<'_>,
+    ) -> Result<(), Error<S::Actor>> {
         let mut now = places(&**self.replica.state());
         for (key, place) in &was {
             let gone = || if matches!(place, Place::Head(_)) { Place::Head(None) } else { Place::Empty };
             now.entry(key.clone()).or_insert_with(gone);
         }
         now.retain(|key, place| was.get(key) != Some(place));
-        self.write(now, before)
+        self.write(now, before, delta)
+    }
+
+    fn context_record(&self, has_synced: bool) -> (Vec<u8>, Option<Vec<u8>>) {
+        let clock = self.replica.last_tick().0.to_be_bytes();
+        let record = [&header::<S>(has_synced)[..], &clock, &self.context().to_bytes()].concat();
+        ([&self.prefix, &b"c"[..]].concat(), Some(record))
     }
 
     /// Removes a tree.
@@ -480,7 +524,12 @@ impl<S: StoreBytes, R: Records> Stored<S, R> {
         scanned.map_err(failed)
     }
 
-    fn write(&mut self, places: Places, before: CausalContext<S::Actor>) -> Result<(), Error<S::Actor>> {
+    fn write(
+        &mut self,
+        places: Places,
+        before: CausalContext<S::Actor>,
+        delta: Encode<'_>,
+    ) -> Result<(), Error<S::Actor>> {
         self.is_broken = true; // memory differs from the records until the write succeeds
         found(&missing(&**self.replica.state()))?;
         let mut batch = Vec::new();
@@ -495,10 +544,12 @@ impl<S: StoreBytes, R: Records> Stored<S, R> {
                 Place::Listed | Place::Missing => {}
             }
         }
-        if !batch.is_empty() || *self.context() != before {
-            let clock = self.replica.last_tick().0.to_be_bytes();
-            let record = [&records_header::<S>()[..], &clock, &self.context().to_bytes()].concat();
-            batch.push(([&self.prefix, &b"c"[..]].concat(), Some(record)));
+        let is_changed = !batch.is_empty() || *self.context() != before;
+        if let Some(journal) = &mut self.journal {
+            journal.record(self.replica.actor(), is_changed.then_some(delta), &self.prefix, &mut batch);
+        }
+        if is_changed {
+            batch.push(self.context_record(self.journal.is_some()));
         }
         self.records.write(batch).map_err(failed)?;
         self.is_broken = false;

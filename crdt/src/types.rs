@@ -7,10 +7,14 @@ pub(crate) mod document;
 pub(crate) mod expiry;
 pub(crate) mod flag;
 pub(crate) mod hll;
+#[cfg(feature = "json")]
+pub(crate) mod json;
 pub(crate) mod lattice;
 mod lattice_bytes;
+pub(crate) mod list;
 pub(crate) mod log;
 pub(crate) mod map;
 pub(crate) mod register;
 pub(crate) mod set;
+pub(crate) mod unknown;
 pub(crate) mod zset;

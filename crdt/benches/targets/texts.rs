@@ -102,8 +102,8 @@ fn our_text_edit(edits: &[Edit]) -> TextRun {
             drop(std::hint::black_box(delta));
         }
     });
-    let file = text.state().to_bytes();
-    let (load, text) = timed(|| State::<Text<u64>>::from_bytes(&file).expect("the file just made").to_string());
+    let file = text.state().save();
+    let (load, text) = timed(|| State::<Text<u64>>::load(&file).expect("the file just made").to_string());
     TextRun { edit, load, bytes: file.len(), text }
 }
 

@@ -2,6 +2,8 @@
 
 use causal::{DecodeError, Reader, Reason};
 
+use crate::bytes::change::PathSegment;
+
 /// A key, element or value with a canonical encoding.
 ///
 /// In an ascending series, such as the keys of a map, each item is encoded relative to the previous one. An item takes
@@ -9,6 +11,21 @@ use causal::{DecodeError, Reader, Reason};
 pub trait ItemBytes: Sized {
     /// The name of the type. Types with different encodings must have different names.
     const NAME: &'static str;
+
+    /// Whether an item alone is one varint.
+    #[doc(hidden)]
+    const IS_VARINT: bool = false;
+
+    /// Appends the name of the type. A generic type adds those of its parameters.
+    fn write_type_name(out: &mut String) {
+        out.push_str(Self::NAME);
+    }
+
+    /// Returns the item if it is a character.
+    #[doc(hidden)]
+    fn as_character(&self) -> Option<char> {
+        None
+    }
 
     /// Appends the encoded item. `before`, if given, is smaller.
     fn write_item(&self, before: Option<&Self>, out: &mut Vec<u8>);
@@ -36,7 +53,7 @@ pub(crate) fn zigzag(number: i64) -> u64 {
     ((number << 1) ^ (number >> 63)) as u64
 }
 
-pub(super) fn unzigzag(number: u64) -> i64 {
+pub(crate) fn unzigzag(number: u64) -> i64 {
     (number >> 1) as i64 ^ -((number & 1) as i64)
 }
 
@@ -45,6 +62,7 @@ macro_rules! unsigned {
         /// A varint; the difference to the one before, less one.
         impl ItemBytes for $type {
             const NAME: &'static str = stringify!($type);
+            const IS_VARINT: bool = true;
 
             fn write_item(&self, before: Option<&Self>, out: &mut Vec<u8>) {
                 let number = u64::from(*self);
@@ -68,12 +86,21 @@ unsigned!(u8, u16, u32, u64);
 /// Its code point, as an integer.
 impl ItemBytes for char {
     const NAME: &'static str = "char";
+    const IS_VARINT: bool = true;
+
+    fn as_character(&self) -> Option<char> {
+        Some(*self)
+    }
 
     fn write_item(&self, before: Option<&Self>, out: &mut Vec<u8>) {
         u32::from(*self).write_item(before.map(|before| u32::from(*before)).as_ref(), out);
     }
 
+    #[inline]
     fn read_item(before: Option<&Self>, from: &mut Reader<'_>) -> Result<Self, DecodeError> {
+        if let (None, Some(ascii @ ..0x80)) = (before, from.rest().first().copied()) {
+            return from.take(1).map(|_| ascii.into());
+        }
         let point = u32::read_item(before.map(|before| u32::from(*before)).as_ref(), from)?;
         char::from_u32(point).ok_or(from.refuse(Reason::NotText))
     }
@@ -84,6 +111,7 @@ macro_rules! signed {
         /// A zigzag varint; the difference to the one before, less one.
         impl ItemBytes for $type {
             const NAME: &'static str = stringify!($type);
+            const IS_VARINT: bool = true;
 
             fn write_item(&self, before: Option<&Self>, out: &mut Vec<u8>) {
                 let number = i64::from(*self);
@@ -185,6 +213,17 @@ pub trait KeyBytes: ItemBytes + Ord + Clone {
     /// # Errors
     /// [`DecodeError`] if the bytes are truncated or invalid.
     fn read_key(from: &mut Reader<'_>) -> Result<Self, DecodeError>;
+
+    /// Returns the key as the paths of change events name it.
+    fn path_segment(&self) -> PathSegment {
+        PathSegment::Bytes(key_bytes(self))
+    }
+}
+
+pub(crate) fn key_bytes(key: &impl KeyBytes) -> Vec<u8> {
+    let mut bytes = Vec::new();
+    key.write_key(&mut bytes);
+    bytes
 }
 
 macro_rules! integer_keys {
@@ -197,6 +236,10 @@ macro_rules! integer_keys {
 
             fn read_key(from: &mut Reader<'_>) -> Result<Self, DecodeError> {
                 Ok(<$type>::from_be_bytes(from.array()?) ^ $flip)
+            }
+
+            fn path_segment(&self) -> PathSegment {
+                PathSegment::Integer((*self).into())
             }
         }
     )*};
@@ -243,19 +286,17 @@ impl KeyBytes for String {
     fn read_key(from: &mut Reader<'_>) -> Result<Self, DecodeError> {
         String::from_utf8(Vec::read_key(from)?).map_err(|_| from.refuse(Reason::NotText))
     }
+
+    fn path_segment(&self) -> PathSegment {
+        PathSegment::Name(self.clone())
+    }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{ItemBytes, KeyBytes};
+    use super::{ItemBytes, KeyBytes, key_bytes as key};
     use causal::Reader;
     use quickcheck::quickcheck;
-
-    fn key(key: &impl KeyBytes) -> Vec<u8> {
-        let mut bytes = Vec::new();
-        key.write_key(&mut bytes);
-        bytes
-    }
 
     fn is_in_order<K: KeyBytes>(x: &K, y: &K) -> bool {
         let read = K::read_key(&mut Reader::new(&key(x)));
@@ -278,6 +319,7 @@ mod tests {
                 && is_in_order(&zeros(&bytes.0), &zeros(&bytes.1))
                 && is_in_order(&numbers.0, &numbers.1)
                 && is_in_order(&(numbers.0 as u16), &(numbers.1 as u16))
+                && is_in_order(&(texts.0.chars().next(), numbers.0 > 0), &(texts.1.chars().next(), numbers.1 > 0))
         }
 
         fn items_come_back_after_any_smaller_one(texts: (String, String), numbers: (i64, i64), chars: (char, char)) -> bool {

@@ -2,8 +2,11 @@
 
 use causal::{ActorBytes, DecodeError, Dot, DotFun, Reader, Reason};
 
-use crate::DotMap;
+use crate::bytes::change::{ChangeKind, Changes};
+use crate::bytes::item::key_bytes;
+use crate::bytes::tagged::{NUMBER, VALUES};
 use crate::bytes::{ItemBytes, KeyBytes, PayloadBytes, Place, StoreBytes, StoreReader, StoreWriter, Visit, Wanted};
+use crate::{DotMap, DotStore};
 
 /// ```text
 /// actor << 1:varint, counter:signed, payload                          one dot, of an actor whose number that is
@@ -17,53 +20,87 @@ impl<A: ActorBytes, V: PayloadBytes<A>> StoreBytes for DotFun<A, V> {
     }
 
     fn write(&self, to: &mut StoreWriter<A>) {
-        let only = self.iter().next().filter(|_| self.len() == 1);
-        if let Some((dot, payload)) = only {
-            let number = to.number(&dot.actor);
-            to.varint(u64::from(number) << 1);
-            to.counter(number, dot.counter);
-            return payload.write(to);
-        }
-        to.varint((self.len() as u64) << 1 | 1);
-        for (dot, payload) in self.iter() {
-            to.dot(dot);
-            payload.write(to);
-        }
+        write_place(self, to, V::write);
     }
 
     fn read(from: &mut StoreReader<'_, A>) -> Result<Self, DecodeError> {
-        let head = from.varint()?;
-        let mut live = Self::new();
-        if head & 1 == 0 {
-            let number = usize::try_from(head >> 1).ok().filter(|number| *number < from.actors.len());
-            let dot = from.live_dot(number.ok_or(from.refuse(Reason::NotSeen))?)?;
-            live.insert(dot, V::read(from)?);
-            return Ok(live);
-        }
-        let mut last: Option<Dot<A>> = None;
-        for _ in 0..head >> 1 {
-            let number = from.number()?;
-            let dot = from.live_dot(number)?;
-            // Require ascending dots. Otherwise each insertion could shift all earlier ones.
-            if last.as_ref().is_some_and(|last| *last >= dot) {
-                return Err(from.refuse(Reason::NotCanonical));
-            }
-            live.insert(dot.clone(), V::read(from)?);
-            last = Some(dot);
-        }
-        Ok(live)
+        read_place(from, V::read)
     }
 
     fn unload(&self, wanted: Wanted, path: &mut Vec<u8>, visit: &mut Visit<'_>) {
-        if wanted == Wanted::Places {
-            let is_empty = self.is_empty();
-            visit(path, if is_empty { Place::Empty } else { Place::Lives(StoreWriter::record(|to| self.write(to))) });
-        }
+        super::unload_whole(self, wanted, path, visit);
     }
 
     fn load(&mut self, path: &mut Reader<'_>, record: &[u8]) -> Result<(), DecodeError> {
         super::read_record(path, record).map(|live| *self = live)
     }
+
+    fn write_tagged(&self, to: &mut StoreWriter<A>) {
+        if V::IS_NUMBER {
+            return to.tagged(NUMBER, self.is_empty(), |to| self.write(to));
+        }
+        let counted = |payload: &V, to: &mut StoreWriter<A>| to.counted(&StoreWriter::record(|to| payload.write(to)));
+        to.tagged(VALUES, self.is_empty(), |to| write_place(self, to, counted));
+    }
+
+    fn read_tagged(from: &mut StoreReader<'_, A>) -> Result<Self, DecodeError> {
+        if V::IS_NUMBER {
+            return from.tagged(NUMBER, Self::read);
+        }
+        let payload = |record| V::read(&mut StoreReader::record(record)?);
+        from.tagged(VALUES, |from| read_place(from, |from| from.counted(payload)))
+    }
+
+    fn each_change(&self, effect: [&Self; 2], to: &mut Changes) {
+        // A counter's reset is hidden, and changes the value if a concurrent total is live.
+        if effect.iter().any(|it| it.shows() || (self.shows() && !it.is_empty())) {
+            to.push(ChangeKind::Value);
+        }
+    }
+}
+
+fn write_place<A: ActorBytes, V>(
+    live: &DotFun<A, V>,
+    to: &mut StoreWriter<A>,
+    write: impl Fn(&V, &mut StoreWriter<A>),
+) {
+    if let Some((dot, payload)) = live.iter().next().filter(|_| live.len() == 1) {
+        let number = to.number(&dot.actor);
+        to.varint(u64::from(number) << 1);
+        to.counter(number, dot.counter);
+        return write(payload, to);
+    }
+    to.varint((live.len() as u64) << 1 | 1);
+    for (dot, payload) in live.iter() {
+        to.dot(dot);
+        write(payload, to);
+    }
+}
+
+fn read_place<'a, A: ActorBytes, V>(
+    from: &mut StoreReader<'a, A>,
+    read: impl Fn(&mut StoreReader<'a, A>) -> Result<V, DecodeError>,
+) -> Result<DotFun<A, V>, DecodeError> {
+    let head = from.varint()?;
+    let mut live = DotFun::new();
+    if head & 1 == 0 {
+        let number = usize::try_from(head >> 1).ok().filter(|number| *number < from.actors.len());
+        let dot = from.live_dot(number.ok_or(from.refuse(Reason::NotSeen))?)?;
+        live.insert(dot, read(from)?);
+        return Ok(live);
+    }
+    let mut last: Option<Dot<A>> = None;
+    for _ in 0..head >> 1 {
+        let number = from.number()?;
+        let dot = from.live_dot(number)?;
+        // Require ascending dots. Otherwise each insertion could shift all earlier ones.
+        if last.as_ref().is_some_and(|last| *last >= dot) {
+            return Err(from.refuse(Reason::NotCanonical));
+        }
+        live.insert(dot.clone(), read(from)?);
+        last = Some(dot);
+    }
+    Ok(live)
 }
 
 /// ```text
@@ -73,7 +110,7 @@ impl<K: KeyBytes, S: StoreBytes> StoreBytes for DotMap<K, S> {
     const HAS_TREES: bool = S::HAS_TREES;
 
     fn name(out: &mut String) {
-        out.push_str(K::NAME);
+        K::write_type_name(out);
         out.push(':');
         S::name(out);
     }
@@ -82,9 +119,8 @@ impl<K: KeyBytes, S: StoreBytes> StoreBytes for DotMap<K, S> {
         to.varint(self.len() as u64);
         let mut before = None;
         for (key, store) in self.iter() {
-            to.item(key, before);
+            to.item(key, before.replace(key));
             store.write(to);
-            before = Some(key);
         }
     }
 
@@ -118,6 +154,26 @@ impl<K: KeyBytes, S: StoreBytes> StoreBytes for DotMap<K, S> {
 
     fn load(&mut self, path: &mut Reader<'_>, record: &[u8]) -> Result<(), DecodeError> {
         self.touch(K::read_key(path)?).load(path, record)
+    }
+
+    fn write_tagged(&self, to: &mut StoreWriter<S::Actor>) {
+        to.tagged_map(self.iter().map(|(key, store)| (key_bytes(key), store)), S::write_tagged);
+    }
+
+    fn read_tagged(from: &mut StoreReader<'_, S::Actor>) -> Result<Self, DecodeError> {
+        from.tagged_map(K::read_key, S::read_tagged).map(Self::from_iter)
+    }
+
+    fn each_change(&self, [added, removed]: [&Self; 2], to: &mut Changes) {
+        let nothing = S::default();
+        for key in added.keys_with(removed) {
+            let effect = [added, removed].map(|it| it.get(key).unwrap_or(&nothing));
+            to.under(key.path_segment(), |to| match self.get(key).filter(|store| store.shows()) {
+                Some(store) => store.each_change(effect, to),
+                None if effect[1].shows() => to.push(ChangeKind::Removed),
+                None => {}
+            });
+        }
     }
 }
 

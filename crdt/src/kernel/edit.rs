@@ -70,11 +70,24 @@ impl<'e, S: DotStore> Edit<'e, S> {
     /// [`Error::Lease`] or [`Error::Exhausted`] if a dot is needed to record the removal and none can be minted. The
     /// whole edit then fails, because the removal may be partial.
     pub fn clear(&mut self) -> Result<(), Error<S::Actor>> {
-        let cleared = S::clear(self);
-        if let Err(why) = &cleared {
-            self.session.partial_error = Some(why.clone());
-        }
-        cleared
+        self.or_fail_all(S::clear)
+    }
+
+    /// Runs a step of several parts. If it fails, so does the whole edit.
+    pub(crate) fn or_fail_all<R>(
+        &mut self,
+        step: impl FnOnce(&mut Self) -> Result<R, Error<S::Actor>>,
+    ) -> Result<R, Error<S::Actor>> {
+        step(self).inspect_err(|why| self.session.partial_error = Some(why.clone()))
+    }
+
+    /// Like [`Self::field`], but consumes the handle and keeps its lifetime.
+    pub(crate) fn into_field<T: DotStore<Actor = S::Actor>>(
+        self,
+        of: impl FnOnce(&'e S) -> &'e T,
+        of_mut: impl FnOnce(&'e mut S) -> &'e mut T,
+    ) -> Edit<'e, T> {
+        Edit { base: self.base.map(of), delta: of_mut(self.delta), session: self.session, depth: self.depth }
     }
 
     /// Descends into one field of a struct of dot stores (see [`dot_store!`](crate::dot_store)).

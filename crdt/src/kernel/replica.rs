@@ -10,13 +10,16 @@ use std::ops::Deref;
 use causal::{Hlc, HybridClock, Lease, Minter};
 
 use crate::kernel::session::Session;
-use crate::{Delta, DotStore, Edit, Error, State};
+use crate::{Delta, Digest, DotStore, Edit, Error, State};
 
 /// The furthest that a timestamp may be ahead of the wall clock: one minute.
 const MAX_AHEAD_MS: u64 = 60_000;
 
 /// One replica of an object of type `S`: its state and the minter of its dots. It is not `Clone`, because two copies
 /// would mint the same dots.
+///
+/// It stores nothing, and its caller must never reuse an actor. Apps should use [`Durable`](crate::Durable), which takes
+/// care of both.
 ///
 /// ```
 /// use causal::Minter;
@@ -52,6 +55,14 @@ impl<S: DotStore<Actor: Send + 'static>> Replica<S> {
     /// Creates a replica of an empty object.
     pub fn new<L: Lease<S::Actor, Error: fmt::Display> + Send + 'static>(minter: Minter<S::Actor, L>) -> Self {
         Self { state: State::new(), session: Session::new(Box::new(minter)), clock: HybridClock::new(MAX_AHEAD_MS) }
+    }
+
+    /// Continues with another minter.
+    pub(crate) fn set_minter<L: Lease<S::Actor, Error: fmt::Display> + Send + 'static>(
+        &mut self,
+        minter: Minter<S::Actor, L>,
+    ) {
+        self.session = Session::new(Box::new(minter));
     }
 
     /// Resumes from a stored state, which must include every delta that this actor has sent.
@@ -146,6 +157,50 @@ impl<S: DotStore> Replica<S> {
         self.run(change)
     }
 
+    /// Like [`Self::edit_at`], for a change that may fail with an error of the application. It also returns the change's
+    /// result.
+    ///
+    /// # Errors
+    /// Those of [`Self::edit`].
+    pub fn try_edit<R, E: From<Error<S::Actor>>>(
+        &mut self,
+        wall_ms: u64,
+        change: impl FnOnce(&mut Edit<'_, S>) -> Result<R, E>,
+    ) -> Result<(Delta<S>, R), E> {
+        self.prepare(wall_ms, change).inspect(|(delta, _)| self.take(delta))
+    }
+
+    /// Runs a change and returns its delta, which the caller must [take](Self::take) or drop before the next.
+    pub(crate) fn prepare<R, E: From<Error<S::Actor>>>(
+        &mut self,
+        wall_ms: u64,
+        change: impl FnOnce(&mut Edit<'_, S>) -> Result<R, E>,
+    ) -> Result<(Delta<S>, R), E> {
+        let at = self.clock.tick(wall_ms);
+        self.begin(at);
+        let (touched, done) = self.draft(change);
+        done.map(|result| (Delta::new(touched, std::mem::take(&mut self.session.context)), result))
+    }
+
+    /// Merges the delta that was prepared last.
+    pub(crate) fn take(&mut self, delta: &Delta<S>) {
+        self.session.minted.clear(); // they are spent
+        self.state.take(delta);
+    }
+
+    /// Drops the bookkeeping of removed counters and emptied sequences that every replica has seen removed, and returns
+    /// the delta that does the same at the others. O(n).
+    ///
+    /// `others` must hold a digest of every other replica that may ever sync again, except those that are known to equal
+    /// this one. A replica that is left out loses no write, but its increments of a removed counter bring the old total
+    /// back, and its insertions into a removed text may be ordered differently from replica to replica.
+    ///
+    /// # Errors
+    /// [`Error::Behind`] if another replica has writes that this one lacks. Sync first.
+    pub fn compact(&mut self, others: &[Digest<S>]) -> Result<Delta<S>, Error<S::Actor>> {
+        self.state.compaction(others).inspect(|delta| self.state.take(delta))
+    }
+
     /// Resets the hybrid clock after a wrong wall clock has been corrected.
     ///
     /// Timestamps then follow the wall clock instead of the latest one seen, which other replicas would reject
@@ -197,14 +252,14 @@ impl<S: DotStore> Replica<S> {
     }
 
     /// Runs a change without committing it, and returns the entries it touched.
-    pub(crate) fn draft<R>(
+    pub(crate) fn draft<R, E: From<Error<S::Actor>>>(
         &mut self,
-        change: impl FnOnce(&mut Edit<'_, S>) -> Result<R, Error<S::Actor>>,
-    ) -> (S, Result<(), Error<S::Actor>>) {
+        change: impl FnOnce(&mut Edit<'_, S>) -> Result<R, E>,
+    ) -> (S, Result<R, E>) {
         let (mut touched, base) = (S::default(), Some(&*self.state));
         let done = change(&mut Edit { base, delta: &mut touched, session: &mut self.session, depth: 0 });
-        let partial_error = self.session.partial_error.take().map_or(Ok(()), Err);
-        let done = if self.session.too_deep { Err(Error::TooDeep) } else { partial_error.and(done.map(drop)) };
+        let failure = if self.session.too_deep { Some(Error::TooDeep) } else { self.session.partial_error.take() };
+        let done = failure.map_or(done, |why| Err(why.into()));
         if done.is_err() {
             self.session.fail();
         }
@@ -214,8 +269,7 @@ impl<S: DotStore> Replica<S> {
     /// Commits the draft.
     pub(crate) fn commit(&mut self, touched: S) -> Delta<S> {
         let delta = Delta::new(touched, std::mem::take(&mut self.session.context));
-        self.session.minted.clear(); // they are spent
-        self.state.take(&delta);
+        self.take(&delta);
         delta
     }
 
@@ -226,10 +280,19 @@ impl<S: DotStore> Replica<S> {
     /// [`Error::DoubleSpent`], or [`Error::Amnesia`] if the delta holds dots of this replica's actor that the replica
     /// has not minted. Nothing is changed then.
     pub fn apply(&mut self, delta: &Delta<S>) -> Result<(), Error<S::Actor>> {
+        self.check(delta).map(|()| self.take_checked(delta))
+    }
+
+    /// Checks a delta from another replica.
+    pub(crate) fn check(&mut self, delta: &Delta<S>) -> Result<(), Error<S::Actor>> {
         self.session.witness(delta.context())?;
-        self.state.apply(delta)?;
+        Ok(self.state.check(delta)?)
+    }
+
+    /// Merges a delta that has passed [`Self::check`].
+    pub(crate) fn take_checked(&mut self, delta: &Delta<S>) {
+        self.state.take(delta);
         self.clock = HybridClock::resume(self.clock.last().max(delta.latest()), MAX_AHEAD_MS);
-        Ok(())
     }
 
     /// Like [`Self::apply`], but rejects a delta with a timestamp more than a minute ahead of `wall_ms`. This stops a

@@ -5,6 +5,7 @@ use std::fmt;
 use causal::{Actor, CausalContext, Dot, Hlc, Lease, Minter, Run};
 
 use crate::Error;
+use crate::kernel::runs::overlap;
 
 /// A minter with its lease type erased.
 pub(crate) trait Mint<A>: Send {
@@ -94,11 +95,7 @@ impl<A: Actor> Session<A> {
 
     /// Returns whether the client has seen all of an interval of dots, and whether it has seen any of them.
     pub(crate) fn sees_run(&self, actor: &A, run: Run) -> (bool, bool) {
-        let Some(seen) = &self.seen else { return (true, true) };
-        let runs = seen.of(actor).map(causal::IntervalSet::runs).unwrap_or_default();
-        let overlap = runs.get(runs.partition_point(|seen| seen.last < run.first));
-        let overlap = overlap.filter(|seen| seen.first <= run.last);
-        (overlap.is_some_and(|seen| seen.first <= run.first && run.last <= seen.last), overlap.is_some())
+        self.seen.as_ref().map_or((true, true), |seen| overlap(seen, actor, run))
     }
 
     /// Checks that a remote context holds no dot of this actor that is unminted or unspent.

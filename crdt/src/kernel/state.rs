@@ -5,6 +5,8 @@ use std::ops::Deref;
 use causal::{CausalContext, Causality, DoubleSpentDot, Hlc};
 
 use crate::DotStore;
+use crate::kernel::store::Removal;
+use crate::kernel::twins::{Retired, acquit, suspects};
 
 /// The whole state of an object: its live dots and its causal context. It dereferences to the type, as in
 /// `state.contains(..)`.
@@ -14,6 +16,7 @@ use crate::DotStore;
 pub struct State<S: DotStore> {
     store: S,
     context: CausalContext<S::Actor>,
+    pub(crate) retired: Retired<S::Actor>,
 }
 
 /// The change made by an edit: the touched entries, and exactly the dots it added or replaced. Deltas can be merged
@@ -29,7 +32,7 @@ pub struct Delta<S: DotStore> {
 
 impl<S: DotStore> Default for State<S> {
     fn default() -> Self {
-        Self { store: S::default(), context: CausalContext::new() }
+        Self::from_parts(S::default(), CausalContext::new())
     }
 }
 
@@ -55,7 +58,7 @@ impl<S: DotStore> State<S> {
     }
 
     pub(crate) fn from_parts(store: S, context: CausalContext<S::Actor>) -> Self {
-        Self { store, context }
+        Self { store, context, retired: Retired::default() }
     }
 
     pub(crate) fn store_mut(&mut self) -> &mut S {
@@ -71,23 +74,56 @@ impl<S: DotStore> State<S> {
     /// Merges another replica's whole state. O(entries of both).
     ///
     /// # Errors
-    /// [`DoubleSpentDot`] if one dot has two payloads at one place (see [`DotStore::agrees`]); nothing is changed then.
+    /// [`DoubleSpentDot`] if an actor was used twice: one dot has two payloads or two places. Nothing is changed then.
     pub fn merge(&mut self, other: &Self) -> Result<(), DoubleSpentDot<S::Actor>> {
         self.store.agrees(&other.store)?;
+        acquit(&self.store, &self.suspects(&other.store))?;
         self.store.join(&self.context, &other.store, &other.context);
         self.context.union(&other.context);
         Ok(())
     }
 
     /// Merges a delta. O(entries of the delta) if it comes from an edit. A delta from [`Self::diff`] that contains
-    /// removals visits every entry.
+    /// removals visits every entry, and so does the first delta that arrives after its own removal.
     ///
     /// # Errors
-    /// [`DoubleSpentDot`] if one dot has two payloads; nothing is changed then.
+    /// Those of [`Self::merge`].
     pub fn apply(&mut self, delta: &Delta<S>) -> Result<(), DoubleSpentDot<S::Actor>> {
+        self.check(delta).map(|()| self.take(delta))
+    }
+
+    /// Does all that [`Self::apply`] does with the places that a delta names, to find out which tree nodes that needs.
+    pub(crate) fn rehearse(&mut self, delta: &Delta<S>) {
+        self.suspects(&delta.store);
+        if self.store.agrees(&delta.store).is_ok() {
+            self.take(delta);
+        }
+    }
+
+    /// Checks that a delta and this state show no actor that was used twice.
+    pub(crate) fn check(&mut self, delta: &Delta<S>) -> Result<(), DoubleSpentDot<S::Actor>> {
         self.store.agrees(&delta.store)?;
-        self.take(delta);
-        Ok(())
+        let suspects = self.suspects(&delta.store);
+        if self.retired.first_unknown(&suspects).is_some() {
+            self.retired = Retired::of(&self.store, &self.context);
+        }
+        self.retired.first_unknown(&suspects).map_or(Ok(()), |dot| Err(DoubleSpentDot(dot)))
+    }
+
+    /// Returns the incoming dots that this state has seen and does not hold at the same place.
+    pub(crate) fn suspects(&self, incoming: &S) -> CausalContext<S::Actor> {
+        suspects(&self.store, &self.context, incoming)
+    }
+
+    /// Returns what a delta will add to this state, and what it will remove.
+    pub(crate) fn effect(&self, delta: &Delta<S>) -> [S; 2] {
+        let removal = Removal { dots: delta.context.minus(&delta.store.dots()), is_named: delta.named };
+        [delta.store.part(&delta.context.minus(&self.context)), self.store.removed_by(&delta.store, &removal)]
+    }
+
+    /// Returns the whole state as a delta.
+    pub(crate) fn to_delta(&self) -> Delta<S> {
+        Delta { store: self.store.part(&self.context), context: self.context.clone(), named: false }
     }
 
     /// Like [`Self::apply`], without the payload check. For local deltas, whose dots are new.
@@ -98,6 +134,7 @@ impl<S: DotStore> State<S> {
             self.store.join(&self.context, &delta.store, &delta.context);
         }
         self.context.union(&delta.context);
+        self.retired.note(&delta.store, &delta.context);
     }
 
     /// Compares two states in the lattice order, in which a removal also advances a state.
@@ -121,6 +158,8 @@ impl<S: DotStore> State<S> {
     /// Returns the smallest delta that brings the sender of `digest` up to date with this state. It holds the payloads
     /// that the sender has not seen, and removals of dots that are still live there. (Enes et al. 2019, section 4: the
     /// join of the missing irredundant parts.)
+    ///
+    /// It leaves out what both have, so it cannot reveal an actor that was used twice. [`Self::patch`] does.
     pub fn diff(&self, digest: &Digest<S>) -> Delta<S> {
         let news = self.context.minus(&digest.context);
         let live = self.store.dots();
@@ -176,6 +215,10 @@ impl<S: DotStore> Delta<S> {
 
     pub(crate) fn from_parts(store: S, context: CausalContext<S::Actor>, named: bool) -> Self {
         Self { store, context, named }
+    }
+
+    pub(crate) fn into_store(self) -> S {
+        self.store
     }
 
     /// Returns whether all its dots lie under the entries it names.

@@ -5,7 +5,9 @@
 
 use causal::{Actor, CausalContext, Dot, DotFun, DoubleSpentDot, Hlc};
 
-use crate::small_map::SmallMap;
+use crate::kernel::runs::{VisitRun, run_of};
+use crate::kernel::stable::Cut;
+use crate::kernel::undo::{Renames, revert_place};
 use crate::{Edit, Error};
 
 /// A value that a live dot can carry.
@@ -42,6 +44,25 @@ pub trait Payload<A>: Clone + PartialEq {
     fn is_hidden(&self) -> bool {
         false
     }
+
+    /// See [`DotStore::renumbered`].
+    #[doc(hidden)]
+    fn renumbered(&self, _number: &mut dyn FnMut(u64) -> u64) -> Option<Self> {
+        None
+    }
+
+    /// See [`DotStore::revert`].
+    #[doc(hidden)]
+    fn revert(
+        place: &mut Edit<'_, DotFun<A, Self>>,
+        step: [&DotFun<A, Self>; 2],
+        renames: &mut Renames<A>,
+    ) -> Result<(), Error<A>>
+    where
+        A: Actor,
+    {
+        revert_place(place, step, renames)
+    }
 }
 
 /// A structure of live dots.
@@ -54,8 +75,7 @@ pub trait DotStore: Clone + Default + PartialEq {
 
     /// Checks that dots live at the same place in both stores have equal payloads.
     ///
-    /// This does not detect a duplicated actor that used one dot at two different places. Merging such states loses one
-    /// of the two writes.
+    /// [`State`](crate::State) also checks that no dot is at two different places.
     ///
     /// # Errors
     /// [`DoubleSpentDot`] with the first dot whose payloads differ.
@@ -109,6 +129,55 @@ pub trait DotStore: Clone + Default + PartialEq {
         dots.sort_unstable(); // in order, each is appended in O(1)
         dots.into_iter().collect()
     }
+
+    /// Visits the dots, live or of tombstones, that `other` does not hold at the same place.
+    #[doc(hidden)]
+    fn each_stray(&self, other: &Self, visit: &mut VisitRun<'_, Self::Actor>) {
+        self.dots().minus(&other.dots()).runs().for_each(|(actor, run)| visit(actor, run));
+    }
+
+    /// Visits the dots of bookkeeping that no merge needs any more.
+    #[doc(hidden)]
+    fn each_garbage(&self, _cut: &Cut<Self::Actor>, _visit: &mut VisitRun<'_, Self::Actor>) {}
+
+    /// Returns a copy with every counter and amount passed through `number`, if the store holds only bookkeeping. Maps
+    /// keep removed entries as such numbers.
+    #[doc(hidden)]
+    fn renumbered(&self, _number: &mut dyn FnMut(u64) -> u64) -> Option<Self> {
+        self.is_bottom().then(Self::default)
+    }
+
+    /// Returns the live contents that merging `delta` will remove.
+    #[doc(hidden)]
+    #[must_use]
+    fn removed_by(&self, _delta: &Self, removal: &Removal<Self::Actor>) -> Self {
+        self.part(&removal.dots)
+    }
+
+    /// Undoes an earlier edit, given what it added and what it removed. It must be the only step of its edit.
+    #[doc(hidden)]
+    fn revert(
+        _place: &mut Edit<'_, Self>,
+        step: [&Self; 2],
+        _renames: &mut Renames<Self::Actor>,
+    ) -> Result<(), Error<Self::Actor>> {
+        let refusal = || Error::Records(format!("{} cannot undo edits", std::any::type_name::<Self>()));
+        if step.into_iter().all(Self::is_bottom) { Ok(()) } else { Err(refusal()) }
+    }
+}
+
+/// The dots that a delta removes.
+#[derive(Debug)]
+pub struct Removal<A> {
+    pub(crate) dots: CausalContext<A>,
+    /// Whether they all lie under the entries that it names.
+    pub(crate) is_named: bool,
+}
+
+/// Returns whether two payloads differ. Those that are unequal to themselves, such as NaN, do not.
+#[expect(clippy::eq_op, reason = "it finds values that are unequal to themselves")]
+pub(crate) fn differ<V: PartialEq>(one: &V, other: &V) -> bool {
+    one != other && (one == one || other == other)
 }
 
 /// A set of live dots without payloads.
@@ -123,13 +192,18 @@ impl<A: Actor, V: Payload<A>> DotStore for DotFun<A, V> {
     const HAS_PAYLOADS: bool = size_of::<V>() > 0;
 
     fn agrees(&self, other: &Self) -> Result<(), DoubleSpentDot<A>> {
-        let differs = |(dot, value): &(&Dot<A>, &V)| self.get(dot).is_some_and(|mine| mine != *value);
+        let differs = |(dot, value): &(&Dot<A>, &V)| self.get(dot).is_some_and(|mine| differ(mine, value));
         other.iter().find(differs).map_or(Ok(()), |(dot, _)| Err(DoubleSpentDot(dot.clone())))
     }
 
     fn join(&mut self, own: &CausalContext<A>, other: &Self, theirs: &CausalContext<A>) {
-        let joined = DotFun::join(self, own, other, theirs);
-        debug_assert!(joined.is_ok(), "joined without asking whether the payloads agree");
+        if DotFun::join(self, own, other, theirs).is_err() {
+            debug_assert!(self.agrees(other).is_ok(), "joined without asking whether the payloads agree");
+            // A payload that both hold is unequal to itself.
+            self.retain(|dot, _| other.get(dot).is_some() || !theirs.contains(dot));
+            let news = other.iter().filter(|(dot, _)| !own.contains(dot));
+            news.for_each(|(dot, value)| self.insert(dot.clone(), value.clone()));
+        }
     }
 
     fn join_delta(&mut self, own: &CausalContext<A>, delta: &Self, theirs: &CausalContext<A>) {
@@ -171,275 +245,25 @@ impl<A: Actor, V: Payload<A>> DotStore for DotFun<A, V> {
     fn latest(&self) -> Hlc {
         self.iter().map(|(_, value)| value.stamp()).max().unwrap_or_default()
     }
-}
 
-/// A map from keys to dot stores. A state has no empty entries. In a delta, an empty entry marks a key that was touched
-/// and has no live dots.
-#[derive(Clone, Debug)]
-pub struct DotMap<K, S> {
-    entries: SmallMap<K, S>,
-    /// In an edit's delta: whether the edit has listed the keys.
-    is_listed: bool,
-}
-
-impl<K: PartialEq, S: PartialEq> PartialEq for DotMap<K, S> {
-    fn eq(&self, other: &Self) -> bool {
-        self.entries == other.entries
-    }
-}
-
-impl<K: Eq, S: Eq> Eq for DotMap<K, S> {}
-
-impl<K, S> Default for DotMap<K, S> {
-    fn default() -> Self {
-        Self { entries: SmallMap::default(), is_listed: false }
-    }
-}
-
-impl<K: Ord, S> FromIterator<(K, S)> for DotMap<K, S> {
-    fn from_iter<I: IntoIterator<Item = (K, S)>>(entries: I) -> Self {
-        Self { entries: entries.into_iter().collect(), is_listed: false }
-    }
-}
-
-impl<K: Ord + Clone, S: DotStore> DotMap<K, S> {
-    /// Returns the entries by ascending key.
-    pub fn iter(&self) -> impl DoubleEndedIterator<Item = (&K, &S)> + ExactSizeIterator + Clone + '_ {
-        self.entries.iter()
+    fn each_stray(&self, other: &Self, visit: &mut VisitRun<'_, A>) {
+        DotFun::dots(self).filter(|dot| other.get(dot).is_none()).for_each(|dot| visit(&dot.actor, run_of(dot, 1)));
     }
 
-    /// Returns the entries in a range of keys, ascending. O(log n + entries).
-    pub fn range(&self, keys: impl std::ops::RangeBounds<K>) -> impl DoubleEndedIterator<Item = (&K, &S)> + '_ {
-        self.entries.range(keys)
-    }
-
-    /// Returns the store under a key. O(log n).
-    #[must_use]
-    pub fn get<Q: Ord + ?Sized>(&self, key: &Q) -> Option<&S>
-    where
-        K: std::borrow::Borrow<Q>,
-    {
-        self.entries.get(key)
-    }
-
-    /// Returns the number of entries.
-    #[must_use]
-    pub fn len(&self) -> usize {
-        self.entries.len()
-    }
-
-    /// Returns whether the map is empty.
-    #[must_use]
-    pub fn is_empty(&self) -> bool {
-        self.entries.is_empty()
-    }
-
-    /// Returns the keys, ascending.
-    pub fn keys(&self) -> impl Iterator<Item = &K> + '_ {
-        self.entries.iter().map(|(key, _)| key)
-    }
-
-    pub(crate) fn is_listed(&self) -> bool {
-        self.is_listed
-    }
-
-    /// Returns a delta's entry for a key, creating it if needed.
-    pub(crate) fn touch(&mut self, key: K) -> &mut S {
-        self.entries.get_or_default(key)
-    }
-}
-
-impl<K: Ord + Clone, S: DotStore> DotStore for DotMap<K, S> {
-    type Actor = S::Actor;
-
-    const HAS_PAYLOADS: bool = S::HAS_PAYLOADS;
-
-    fn agrees(&self, other: &Self) -> Result<(), DoubleSpentDot<S::Actor>> {
-        if !S::HAS_PAYLOADS {
-            return Ok(());
-        }
-        let mut both = other.entries.iter().filter_map(|(key, theirs)| Some((self.entries.get(key)?, theirs)));
-        both.try_for_each(|(ours, theirs)| ours.agrees(theirs))
-    }
-
-    fn join(&mut self, own: &CausalContext<S::Actor>, other: &Self, theirs: &CausalContext<S::Actor>) {
-        let nothing = S::default();
-        let mut news: Vec<(&K, &S)> = Vec::new();
-        let mut their_entries = other.entries.iter().peekable();
-        self.entries.retain(|key, store| {
-            while let Some(new) = their_entries.next_if(|(theirs, _)| *theirs < key) {
-                news.push(new);
-            }
-            let same = their_entries.next_if(|(theirs, _)| *theirs == key);
-            store.join(own, same.map_or(&nothing, |(_, store)| store), theirs);
-            !store.is_bottom()
-        });
-        for (key, their_store) in news.into_iter().chain(their_entries) {
-            let mut store = S::default();
-            store.join(own, their_store, theirs);
-            if !store.is_bottom() {
-                self.entries.insert(key.clone(), store);
-            }
+    fn each_garbage(&self, cut: &Cut<A>, visit: &mut VisitRun<'_, A>) {
+        if !self.shows() && DotFun::dots(self).all(|dot| cut.seen.contains(dot)) {
+            self.each_stray(&Self::new(), visit);
         }
     }
 
-    fn join_delta(&mut self, own: &CausalContext<S::Actor>, delta: &Self, theirs: &CausalContext<S::Actor>) {
-        for (key, part) in delta.entries.iter() {
-            self.entries.update(key, |store| {
-                store.join_delta(own, part, theirs);
-                !store.is_bottom()
-            });
-        }
+    fn renumbered(&self, number: &mut dyn FnMut(u64) -> u64) -> Option<Self> {
+        let entry = |(dot, value): (&Dot<A>, &V)| {
+            Some((Dot { actor: dot.actor.clone(), counter: number(dot.counter) }, value.renumbered(number)?))
+        };
+        self.iter().map(entry).collect()
     }
 
-    fn group(&mut self, own: &CausalContext<S::Actor>, other: &Self, theirs: &CausalContext<S::Actor>) {
-        let nothing = S::default();
-        for (key, store) in self.entries.iter_mut() {
-            store.group(own, other.entries.get(key).unwrap_or(&nothing), theirs);
-        }
-        for (key, part) in other.entries.iter() {
-            if self.entries.get(key).is_none() {
-                self.touch(key.clone()).group(own, part, theirs);
-            }
-        }
+    fn revert(place: &mut Edit<'_, Self>, step: [&Self; 2], renames: &mut Renames<A>) -> Result<(), Error<A>> {
+        V::revert(place, step, renames)
     }
-
-    fn is_bottom(&self) -> bool {
-        self.entries.values().all(S::is_bottom)
-    }
-
-    fn each_dot(&self, visit: &mut dyn FnMut(&Dot<S::Actor>)) {
-        self.entries.values().for_each(|store| store.each_dot(visit));
-    }
-
-    fn each_waiting(&self, visit: &mut dyn FnMut(&Dot<S::Actor>)) {
-        self.entries.values().for_each(|store| store.each_waiting(visit));
-    }
-
-    fn shows(&self) -> bool {
-        self.entries.values().any(S::shows)
-    }
-
-    fn clear(place: &mut Edit<'_, Self>) -> Result<(), Error<S::Actor>> {
-        place.keys().into_iter().try_for_each(|key| S::clear(&mut place.at(key)))
-    }
-
-    fn part(&self, dots: &CausalContext<S::Actor>) -> Self {
-        let parts = self.entries.iter().map(|(key, store)| (key.clone(), store.part(dots)));
-        parts.filter(|(_, part)| !part.is_bottom()).collect()
-    }
-
-    fn latest(&self) -> Hlc {
-        self.entries.values().map(S::latest).max().unwrap_or_default()
-    }
-
-    fn list(&mut self) {
-        self.is_listed = true;
-    }
-}
-
-/// Implements [`DotStore`] field by field for a struct of dot stores. A struct with one field is a newtype.
-///
-/// ```
-/// use causal::{Actor, DotFun, Minter};
-/// use crdt::{Counter, Edit, Error, EwFlag, Replica, dot_store};
-///
-/// /// How many like it, and whether it is pinned.
-/// #[derive(Clone, Debug, PartialEq)]
-/// struct Post<A> {
-///     likes: Counter<A>,
-///     pinned: EwFlag<A>,
-/// }
-///
-/// impl<A> Default for Post<A> {
-///     fn default() -> Self {
-///         Self { likes: Counter::default(), pinned: EwFlag::default() }
-///     }
-/// }
-///
-/// dot_store!(Post<A: Actor> by A { likes: Counter<A>, pinned: EwFlag<A> });
-///
-/// fn like<A: Actor>(post: &mut Edit<'_, Post<A>>) -> Result<(), Error<A>> {
-///     post.field(|post| &post.likes, |post| &mut post.likes).add(1)
-/// }
-///
-/// let mut post = Replica::<Post<&str>>::new(Minter::once("a"));
-/// let _ = post.edit(like)?;
-/// assert_eq!((post.likes.value(), post.pinned.is_enabled()), (1, false));
-/// # Ok::<(), Error<&str>>(())
-/// ```
-#[macro_export]
-macro_rules! dot_store {
-    ($name:ident<$($parameter:ident $(: $bound:path)?),*> by $actor:ty $(, where [$($clause:tt)*])? { $($field:ident: $store:ty),+ $(,)? }) => {
-        impl<$($parameter $(: $bound)?),*> $crate::DotStore for $name<$($parameter),*> $(where $($clause)*)? {
-            type Actor = $actor;
-
-            const HAS_PAYLOADS: bool = $(<$store as $crate::DotStore>::HAS_PAYLOADS)||+;
-
-            fn agrees(&self, other: &Self) -> Result<(), $crate::causal::DoubleSpentDot<$actor>> {
-                $($crate::DotStore::agrees(&self.$field, &other.$field)?;)+
-                Ok(())
-            }
-
-            fn join(
-                &mut self,
-                own: &$crate::causal::CausalContext<$actor>,
-                other: &Self,
-                theirs: &$crate::causal::CausalContext<$actor>,
-            ) {
-                $($crate::DotStore::join(&mut self.$field, own, &other.$field, theirs);)+
-            }
-
-            fn join_delta(
-                &mut self,
-                own: &$crate::causal::CausalContext<$actor>,
-                delta: &Self,
-                theirs: &$crate::causal::CausalContext<$actor>,
-            ) {
-                $($crate::DotStore::join_delta(&mut self.$field, own, &delta.$field, theirs);)+
-            }
-
-            fn group(
-                &mut self,
-                own: &$crate::causal::CausalContext<$actor>,
-                other: &Self,
-                theirs: &$crate::causal::CausalContext<$actor>,
-            ) {
-                $($crate::DotStore::group(&mut self.$field, own, &other.$field, theirs);)+
-            }
-
-            fn is_bottom(&self) -> bool {
-                $($crate::DotStore::is_bottom(&self.$field))&&+
-            }
-
-            fn each_dot(&self, visit: &mut dyn FnMut(&$crate::causal::Dot<$actor>)) {
-                $($crate::DotStore::each_dot(&self.$field, visit);)+
-            }
-
-            fn each_waiting(&self, visit: &mut dyn FnMut(&$crate::causal::Dot<$actor>)) {
-                $($crate::DotStore::each_waiting(&self.$field, visit);)+
-            }
-
-            fn shows(&self) -> bool {
-                $($crate::DotStore::shows(&self.$field))||+
-            }
-
-            fn clear(place: &mut $crate::Edit<'_, Self>) -> Result<(), $crate::Error<$actor>> {
-                $(<$store as $crate::DotStore>::clear(&mut place.field(|it| &it.$field, |it| &mut it.$field))?;)+
-                Ok(())
-            }
-
-            fn part(&self, dots: &$crate::causal::CausalContext<$actor>) -> Self {
-                Self { $($field: $crate::DotStore::part(&self.$field, dots)),+ }
-            }
-
-            fn latest(&self) -> $crate::causal::Hlc {
-                $crate::causal::Hlc(0)$(.max($crate::DotStore::latest(&self.$field)))+
-            }
-
-            fn list(&mut self) {
-                $($crate::DotStore::list(&mut self.$field);)+
-            }
-        }
-    };
 }

@@ -67,6 +67,9 @@ impl<S: Specified + StoreBytes> Subject for Sent<S> {
 
     fn check(&self) -> Result<(), String> {
         let bytes = self.typed.state().to_bytes();
+        if !State::<S>::from_snapshot(&self.typed.state().to_snapshot()).is_ok_and(|it| it == *self.typed.state()) {
+            return Err("the saved state differs from the original".to_owned());
+        }
         match State::<S>::from_bytes(&bytes) {
             Ok(again) if again == *self.typed.state() => Ok(()),
             Ok(_) => Err("the decoded state differs from the original".to_owned()),

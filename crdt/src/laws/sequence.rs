@@ -82,6 +82,10 @@ impl Specified for Seq<Site, Shown> {
         self.iter().copied().collect()
     }
 
+    fn elements(&self) -> Option<Vec<String>> {
+        Some((0..self.len()).map(|index| format!("{:?}", self.dot_at(index))).collect())
+    }
+
     fn spec(visible: &Visible<'_, Editing>) -> Option<Vec<Shown>> {
         let ids: BTreeSet<usize> = visible.iter().map(|event| event.id).collect();
         if visible.iter().any(|event| !event.past.is_subset(&ids)) {

@@ -25,6 +25,11 @@ pub trait Specified: DotStore<Actor = Site> {
     /// Returns the current value.
     fn read(&self) -> Self::Value;
 
+    /// Returns the elements in order, each as text, if the type is a sequence whose change events are splices.
+    fn elements(&self) -> Option<Vec<String>> {
+        None
+    }
+
     /// Returns the expected value for the visible events, or `None` if there is no specification.
     #[must_use]
     fn spec(visible: &Visible<'_, Self::Command>) -> Option<Self::Value> {
@@ -45,6 +50,17 @@ impl<S: DotStore<Actor = Site>> Typed<S> {
     /// The state.
     pub(crate) fn state(&self) -> &State<S> {
         &self.state
+    }
+
+    /// Runs `work` on a replica with this state and actor, and keeps the state that it leaves.
+    pub(crate) fn as_replica<T>(&mut self, work: impl FnOnce(&mut Replica<S>) -> T) -> T {
+        let lease = Kept(Leased { actor: self.site, through: self.minted });
+        let minter = Minter::open(lease).expect("load cannot fail").with_block(1);
+        let mut replica = Replica::recover(self.state.clone(), minter).expect("the lease covers all own dots");
+        let outcome = work(&mut replica);
+        self.state = replica.state().clone();
+        self.minted = self.minted.max(self.state.context().max(&self.site));
+        outcome
     }
 
     /// Wraps another replica's state for merging.
@@ -79,18 +95,8 @@ impl<S: Specified> Subject for Typed<S> {
     }
 
     fn run(&mut self, wall_ms: u64, command: &S::Command) -> Option<(Delta<S>, Hlc)> {
-        let lease = Kept(Leased { actor: self.site, through: self.minted });
-        let minter = Minter::open(lease).expect("load cannot fail").with_block(1);
-        let mut replica = Replica::recover(self.state.clone(), minter).expect("the lease covers all own dots");
-        let mut at = Hlc(0);
-        let delta = replica.edit_at(wall_ms, |edit| {
-            at = edit.now();
-            S::run(edit, command)
-        });
-        let delta = delta.ok()?;
-        self.state = replica.state().clone();
-        self.minted = self.minted.max(self.state.context().max(&self.site));
-        Some((delta, at))
+        let change = |edit: &mut Edit<'_, S>| S::run(edit, command).map(|()| edit.now());
+        self.as_replica(|replica| replica.try_edit(wall_ms, change).ok())
     }
 
     fn apply(&mut self, delta: &Delta<S>) {

@@ -603,7 +603,7 @@ mod tests {
                 }
             }
             assert!(rope.iter().eq(&model));
-            assert_eq!(rope.weight(), model.iter().map(crate::sequence::rope::Item::weight).sum());
+            assert_eq!(rope.weight(), model.iter().map(crate::sequence::rope::Item::weight).sum::<usize>());
             let mut rank = 0;
             let mut last = None;
             for item in &model {

@@ -1,21 +1,30 @@
-//! Replicated sequences and text. An element stays between the neighbours it was inserted between.
+//! Replicated sequences. An element stays between the neighbours it was inserted between.
 
 mod bytes;
+mod changes;
+mod compaction;
+pub(crate) mod cursor;
 mod draft;
+mod edit;
 mod order;
 mod records;
+mod snapshot;
 mod span;
+mod undo;
 
 use std::ops::{Bound, Range, RangeBounds};
 
-use causal::{Actor, ActorBytes, CausalContext, Dot, DoubleSpentDot, Hlc, Run};
+use causal::{Actor, CausalContext, Dot, DoubleSpentDot, Hlc, Run};
 use smallvec::SmallVec;
 
-use crate::kernel::session::Session;
-use crate::sequence::seq::draft::{Draft, Inserted, Piece, Step};
+use crate::kernel::runs::{VisitRun, collect, overlap};
+use crate::kernel::stable::Cut;
+use crate::kernel::store::{Removal, differ};
+use crate::kernel::undo::Renames;
+use crate::sequence::seq::draft::{Draft, Step};
 use crate::sequence::seq::order::Ordered;
-use crate::sequence::seq::span::{Id, Names, Span};
-use crate::{DotStore, Edit, Error, dot_store, store_bytes};
+use crate::sequence::seq::span::{Id, Span};
+use crate::{DotStore, Edit, Error};
 
 /// A replicated sequence with the ordering of Fugue.
 ///
@@ -24,7 +33,7 @@ use crate::{DotStore, Edit, Error, dot_store, store_bytes};
 /// another.
 ///
 /// A removed element leaves a tombstone, so that concurrent insertions next to it can be placed. Consecutive tombstones
-/// are stored as one span.
+/// are stored as one span. Those of an empty sequence can be [compacted](crate::Replica::compact).
 ///
 /// ```
 /// use causal::Minter;
@@ -47,11 +56,13 @@ pub struct Seq<A, T> {
     draft: Draft,
     /// In an edit's delta: whether the edit needs the whole sequence.
     is_listed: bool,
+    /// In what a delta removes: whether elements were waiting, which it may have made visible.
+    had_waiting: bool,
 }
 
 impl<A, T> Default for Seq<A, T> {
     fn default() -> Self {
-        Self { order: Ordered::default(), draft: Draft::Clean, is_listed: false }
+        Self { order: Ordered::default(), draft: Draft::Clean, is_listed: false, had_waiting: false }
     }
 }
 
@@ -80,6 +91,21 @@ impl<A: Actor, T: Clone + PartialEq> Seq<A, T> {
         self.order.placed.iter().flat_map(|span| &span.values)
     }
 
+    /// Returns the elements in order, as slices.
+    pub(crate) fn slices(&self) -> impl Iterator<Item = &[T]> + '_ {
+        self.order.placed.iter().map(|span| span.values.as_slice())
+    }
+
+    /// Returns the values of all live elements, placed or not.
+    pub(crate) fn live_values(&self) -> impl Iterator<Item = &T> + '_ {
+        self.order.spans().flat_map(|span| &span.values)
+    }
+
+    /// Returns whether some elements wait for their anchors.
+    pub(crate) fn has_waiting(&self) -> bool {
+        !self.order.loose.is_empty()
+    }
+
     /// Returns the elements in a range of indexes, clamped to the sequence. O(log n + elements).
     pub fn range(&self, indexes: impl RangeBounds<usize>) -> impl Iterator<Item = &T> + Clone + '_ {
         let indexes = within(indexes, self.len());
@@ -95,16 +121,12 @@ impl<A: Actor, T: Clone + PartialEq> Seq<A, T> {
         self.order.spans().count()
     }
 
-    /// Merges the spans of `other`, passing new ones to `file`.
-    fn absorb(&mut self, other: &Self, own: &CausalContext<A>, file: fn(&mut Ordered<A, T>, Span<T>)) {
+    /// Merges the spans of `other`. A state places the new ones, and a delta keeps them as they are.
+    fn absorb(&mut self, other: &Self, own: &CausalContext<A>, is_state: bool) {
         let numbers: SmallVec<[u32; 2]> =
             (0..other.order.names.len() as u32).map(|at| self.order.names.intern(other.order.names.name(at))).collect();
         for span in other.order.spans() {
-            let span = span.renamed(|number| numbers[number as usize]);
-            let is_removed = |names: &Names<A>, id: Id| {
-                own.of(names.name(id.actor)).is_some_and(|counters| counters.contains(id.counter))
-            };
-            self.order.absorb(span, is_removed, file);
+            self.order.absorb(span.renamed(|number| numbers[number as usize]), own, is_state);
         }
     }
 
@@ -120,18 +142,13 @@ impl<A: Actor, T: Clone + PartialEq> Seq<A, T> {
 
     /// Returns the dots of the live elements.
     fn live(&self) -> CausalContext<A> {
-        let mut spans: Vec<&Span<T>> = self.order.spans().filter(|span| span.is_live()).collect();
-        spans.sort_unstable_by_key(|span| span.id);
-        let mut live = CausalContext::new();
-        for span in spans {
-            insert(&mut live, self.order.names.name(span.id.actor), span);
-        }
-        live
+        let live = self.order.spans().filter(|span| span.is_live());
+        collect(|visit| live.for_each(|span| visit(self.order.names.name(span.id.actor), span.run())))
     }
 }
 
 fn insert<A: Actor, T>(context: &mut CausalContext<A>, actor: &A, span: &Span<T>) {
-    context.insert_run(actor.clone(), Run { first: span.id.counter, last: span.last().counter });
+    context.insert_run(actor.clone(), span.run());
 }
 
 fn within(indexes: impl RangeBounds<usize>, len: usize) -> Range<usize> {
@@ -215,12 +232,14 @@ impl<A: Actor, T: Clone + PartialEq> DotStore for Seq<A, T> {
                 };
                 let count = (ours.len - offset).min(theirs.len - at);
                 let same_anchor = |ours: Option<Id>, theirs: Option<Id>| match theirs {
-                    None => ours.is_none(),
-                    Some(theirs) => ours.is_some() && here(theirs) == ours,
+                    // A side that lacks an anchor may have compacted it.
+                    None => ours.is_none_or(|ours| other.pieces_of(&self.order.names.dot(ours), 1).is_empty()),
+                    Some(theirs) if ours.is_none() => here(theirs).and_then(|it| self.order.span_of(it)).is_none(),
+                    Some(theirs) => here(theirs) == ours,
                 };
                 let same_values = !ours.is_live()
                     || !theirs.is_live()
-                    || ours.values[offset..offset + count] == theirs.values[at..at + count];
+                    || ours.values[offset..offset + count].iter().zip(&theirs.values[at..]).all(|(x, y)| !differ(x, y));
                 let same_place = same_anchor(ours.left_of(offset), theirs.left_of(at));
                 if !same_values || !same_place || !same_anchor(ours.right, theirs.right) {
                     return Err(DoubleSpentDot(other.order.names.dot(theirs.id.plus(at))));
@@ -233,16 +252,18 @@ impl<A: Actor, T: Clone + PartialEq> DotStore for Seq<A, T> {
 
     fn join(&mut self, own: &CausalContext<A>, other: &Self, theirs: &CausalContext<A>) {
         self.apply_removals(other, theirs);
-        self.absorb(other, own, Ordered::settle);
+        self.absorb(other, own, true);
+        self.drop_compacted(other, theirs, true);
     }
 
     fn join_delta(&mut self, own: &CausalContext<A>, delta: &Self, _theirs: &CausalContext<A>) {
-        self.absorb(delta, own, Ordered::settle); // the delta carries its removals as tombstones
+        self.absorb(delta, own, true); // the delta carries its removals as tombstones
     }
 
     fn group(&mut self, own: &CausalContext<A>, other: &Self, theirs: &CausalContext<A>) {
         self.apply_removals(other, theirs);
-        self.absorb(other, own, Ordered::keep);
+        self.absorb(other, own, false);
+        self.drop_compacted(other, theirs, false);
     }
 
     fn is_bottom(&self) -> bool {
@@ -316,6 +337,38 @@ impl<A: Actor, T: Clone + PartialEq> DotStore for Seq<A, T> {
     fn dots(&self) -> CausalContext<A> {
         self.live()
     }
+
+    fn each_stray(&self, other: &Self, visit: &mut VisitRun<'_, A>) {
+        for span in self.order.spans() {
+            let (first, mut next) = (self.order.names.dot(span.id), span.id.counter);
+            let known = other.pieces_of(&first, span.len).into_iter().map(|it| (it.id().counter, it.len as u64));
+            for (start, len) in known.chain([(span.last().counter + 1, 0)]) {
+                if next < start {
+                    visit(&first.actor, Run { first: next, last: start - 1 });
+                }
+                next = start + len;
+            }
+        }
+    }
+
+    fn each_garbage(&self, cut: &Cut<A>, visit: &mut VisitRun<'_, A>) {
+        let is_stable = |span: &Span<T>| overlap(&cut.removed, self.order.names.name(span.id.actor), span.run()).0;
+        if self.is_empty() && !self.has_waiting() && self.order.spans().all(is_stable) {
+            self.each_stray(&Self::default(), visit);
+        }
+    }
+
+    fn renumbered(&self, number: &mut dyn FnMut(u64) -> u64) -> Option<Self> {
+        self.renumber_tombstones(number)
+    }
+
+    fn removed_by(&self, delta: &Self, removal: &Removal<A>) -> Self {
+        self.killed_by(delta, removal)
+    }
+
+    fn revert(place: &mut Edit<'_, Self>, step: [&Self; 2], renames: &mut Renames<A>) -> Result<(), Error<A>> {
+        undo::revert(place, step, renames)
+    }
 }
 
 /// Deltas: spans that are not placed.
@@ -325,295 +378,5 @@ impl<A: Actor, T: Clone + PartialEq> Seq<A, T> {
         let names = &mut self.order.names;
         let span = span.renamed(|number| names.intern(of.order.names.name(number)));
         self.order.keep(span);
-    }
-}
-
-impl<A: Actor, T: Clone + PartialEq> Edit<'_, Seq<A, T>> {
-    /// Returns the number of elements, including this edit's changes.
-    pub fn len(&mut self) -> usize {
-        let (base, delta, _) = self.open();
-        delta.draft.len(base.map_or(0, Seq::len))
-    }
-
-    /// Returns whether it is empty.
-    pub fn is_empty(&mut self) -> bool {
-        self.len() == 0
-    }
-
-    /// Returns the current elements in a range of indexes, clamped to the sequence. O(log n + elements); see also
-    /// [`Self::insert`].
-    pub fn values(&mut self, indexes: impl RangeBounds<usize>) -> Vec<T> {
-        let indexes = within(indexes, self.len());
-        let (base, delta, _) = self.open();
-        let Seq { order, draft, .. } = delta;
-        base.into_iter().for_each(|base| base.order.placed.request_nodes(indexes.clone()));
-        let pieces = match draft.overlay(base.map_or(0, Seq::len)) {
-            Some(overlay) => overlay.range(indexes),
-            None => vec![Piece::Before(indexes)],
-        };
-        let mut values = Vec::new();
-        for piece in pieces {
-            match piece {
-                Piece::Before(range) => {
-                    values.extend(base.into_iter().flat_map(|base| base.range(range.clone()).cloned()))
-                }
-                Piece::New { id, len } => {
-                    let mut left = len;
-                    while let Some((span, offset)) = order.span_of(id.plus(len - left)).filter(|_| left > 0) {
-                        let count = left.min(span.len - offset);
-                        values.extend_from_slice(&span.values[offset..offset + count]);
-                        left -= count;
-                    }
-                }
-            }
-        }
-        values
-    }
-
-    /// Appends an element. O(log n).
-    ///
-    /// # Errors
-    /// Those of [`Self::insert`].
-    pub fn push(&mut self, value: T) -> Result<(), Error<A>> {
-        let end = self.len();
-        self.insert(end, [value])
-    }
-
-    /// Inserts elements before the one at `index`, or at the end. O(log n + elements), plus the number of spans that
-    /// earlier steps of this edit have made.
-    ///
-    /// # Errors
-    /// [`Error::OutOfRange`] if there are fewer than `index` elements; [`Error::Lease`] or [`Error::Exhausted`] if no
-    /// dot can be minted; [`Error::Stale`] if the edit uses a token and the object has changed since it was issued.
-    pub fn insert(&mut self, index: usize, values: impl IntoIterator<Item = T>) -> Result<(), Error<A>> {
-        let len = self.len();
-        if index > len {
-            return Err(Error::OutOfRange { index, len });
-        }
-        let (mut index, mut left) = (index, index.checked_sub(1).and_then(|index| self.id_at(index)));
-        let right = self.successor(left);
-        let (base, delta, session) = self.open();
-        let before = base.map_or(0, Seq::len);
-        session.check_indexes()?;
-        for (first, values) in mint_runs(session, values)? {
-            let id = Id { actor: delta.order.names.intern(&first.actor), counter: first.counter };
-            let span = Span { id, len: values.len(), left, right, values };
-            let inserted = Inserted { id, len: span.len, left, right };
-            delta.draft.record(before, Step { replaces: index..index, inserted: Some(inserted) });
-            (left, index) = (Some(span.last()), index + span.len);
-            delta.order.keep(span);
-        }
-        Ok(())
-    }
-
-    /// Removes the elements in a range of indexes. O(log n + their spans); see also [`Self::insert`].
-    ///
-    /// # Errors
-    /// [`Error::OutOfRange`] if the range is reversed or ends past the last element; [`Error::Stale`] if the edit uses
-    /// a token and the object has changed since it was issued.
-    pub fn remove(&mut self, indexes: Range<usize>) -> Result<(), Error<A>> {
-        let len = self.len();
-        if indexes.end > len || indexes.start > indexes.end {
-            return Err(Error::OutOfRange { index: indexes.start.max(indexes.end), len });
-        }
-        if indexes.is_empty() {
-            return Ok(());
-        }
-        let (base, delta, session) = self.open();
-        session.check_indexes()?;
-        let before = base.map_or(0, Seq::len);
-        let pieces = match delta.draft.overlay(before) {
-            Some(overlay) => overlay.range(indexes.clone()),
-            None => vec![Piece::Before(indexes.clone())],
-        };
-        for piece in pieces {
-            match (piece, base) {
-                (Piece::New { id, len }, _) => delta.order.kill(id, len),
-                (Piece::Before(range), Some(base)) => {
-                    base.order.placed.request_nodes(range.clone());
-                    let (place, offset) = base.order.placed.find(range.start).unzip();
-                    let (mut from, mut left) = (offset.unwrap_or(0), range.len());
-                    for span in base.order.placed.iter_from(place).filter(|span| span.is_live()) {
-                        let count = left.min(span.len - from);
-                        let gone = span.removed_part(from, from + count);
-                        insert(&mut session.context, base.order.names.name(gone.id.actor), &gone);
-                        delta.note(base, gone);
-                        (from, left) = (0, left - count);
-                        if left == 0 {
-                            break;
-                        }
-                    }
-                }
-                (Piece::Before(_), None) => {}
-            }
-        }
-        delta.draft.record(before, Step { replaces: indexes, inserted: None });
-        Ok(())
-    }
-
-    /// Returns the id of the element at an index, with the delta's actor numbers.
-    fn id_at(&mut self, index: usize) -> Option<Id> {
-        let (base, delta, _) = self.open();
-        let overlay = delta.draft.overlay(base.map_or(0, Seq::len));
-        let index = match overlay.and_then(|overlay| overlay.range(index..index + 1).pop()) {
-            Some(Piece::New { id, .. }) => return Some(id),
-            Some(Piece::Before(range)) => range.start,
-            None => index,
-        };
-        let base = base?;
-        let id = base.order.find(index)?;
-        Some(Id { actor: delta.order.names.intern(base.order.names.name(id.actor)), ..id })
-    }
-
-    /// Returns the id of the next element, including tombstones, with the delta's actor numbers.
-    fn successor(&mut self, of: Option<Id>) -> Option<Id> {
-        let (base, delta, _) = self.open();
-        if let Some(changed) = delta.draft.overlay(base.map_or(0, Seq::len)).and_then(|overlay| overlay.successor(of)) {
-            return changed;
-        }
-        let Some(base) = base else { return of.and_then(|id| delta.next_new(id)) };
-        let next = match of {
-            None => base.order.successor(None),
-            Some(id) => match base.order.names.number(delta.order.names.name(id.actor)) {
-                Some(actor) if base.order.locate(Id { actor, ..id }).is_some() => {
-                    base.order.successor(Some(Id { actor, ..id }))
-                }
-                _ => return delta.next_new(id),
-            },
-        }?;
-        Some(Id { actor: delta.order.names.intern(base.order.names.name(next.actor)), ..next })
-    }
-}
-
-/// Values in runs, each with its first dot; the others have the counters after that.
-type Runs<A, T> = Vec<(Dot<A>, SmallVec<[T; 1]>)>;
-
-/// Mints a dot for each value; all of them or none.
-fn mint_runs<A: Actor, T>(
-    session: &mut Session<A>,
-    values: impl IntoIterator<Item = T>,
-) -> Result<Runs<A, T>, Error<A>> {
-    let (mark, mut runs) = (session.mark(), Runs::new());
-    for value in values {
-        let dot = session.mint().inspect_err(|_| session.rewind(mark))?;
-        match runs.last_mut() {
-            Some((first, run)) if first.actor == dot.actor && first.counter + run.len() as u64 == dot.counter => {
-                run.push(value);
-            }
-            _ => runs.push((dot, SmallVec::from_iter([value]))),
-        }
-    }
-    Ok(runs)
-}
-
-impl<A: Actor, T: Clone + PartialEq> Seq<A, T> {
-    /// In a delta: returns the next element of the same insertion.
-    fn next_new(&self, id: Id) -> Option<Id> {
-        self.order.span_of(id.plus(1)).map(|_| id.plus(1))
-    }
-}
-
-/// Replicated text: a sequence of characters. Indexes count Unicode scalar values.
-///
-/// ```
-/// use causal::Minter;
-/// use crdt::{Replica, Text};
-/// let [mut a, mut b] = ["a", "b"].map(|name| Replica::<Text<&str>>::new(Minter::once(name)));
-/// b.apply(&a.edit(|text| text.insert(0, "Hello!"))?)?;
-/// let (world, there) = (a.edit(|text| text.insert(5, " World"))?, b.edit(|text| text.insert(5, " there"))?);
-/// a.apply(&there)?;
-/// b.apply(&world)?;
-/// assert_eq!((a.to_string(), b.to_string()), ("Hello World there!".into(), "Hello World there!".into()));
-/// # Ok::<(), crdt::Error<&str>>(())
-/// ```
-#[derive(Clone, Debug, PartialEq)]
-pub struct Text<A: Actor> {
-    characters: Seq<A, char>,
-}
-
-impl<A: Actor> Default for Text<A> {
-    fn default() -> Self {
-        Self { characters: Seq::default() }
-    }
-}
-
-dot_store!(Text<A: Actor> by A { characters: Seq<A, char> });
-store_bytes!(Text<A: ActorBytes> by A, "text" { characters: Seq<A, char> });
-
-impl<A: Actor> std::fmt::Display for Text<A> {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        self.characters.iter().try_for_each(|character| std::fmt::Write::write_char(f, *character))
-    }
-}
-
-impl<A: Actor> Text<A> {
-    /// Returns the number of characters.
-    #[must_use]
-    pub fn len(&self) -> usize {
-        self.characters.len()
-    }
-
-    /// Returns whether the text is empty.
-    #[must_use]
-    pub fn is_empty(&self) -> bool {
-        self.characters.is_empty()
-    }
-
-    /// Returns the characters in a range of indexes, clamped to the text. O(log n + characters).
-    #[must_use]
-    pub fn slice(&self, indexes: impl RangeBounds<usize>) -> String {
-        self.characters.range(indexes).collect()
-    }
-
-    /// Returns the underlying sequence.
-    #[must_use]
-    pub fn characters(&self) -> &Seq<A, char> {
-        &self.characters
-    }
-}
-
-impl<A: Actor> Edit<'_, Text<A>> {
-    /// Inserts text before the character at `index`, or at the end. See [`Edit::<Seq<A, T>>::insert`].
-    ///
-    /// # Errors
-    /// Those of a sequence's insert.
-    pub fn insert(&mut self, index: usize, text: &str) -> Result<(), Error<A>> {
-        self.characters().insert(index, text.chars())
-    }
-
-    /// Appends text.
-    ///
-    /// # Errors
-    /// Those of [`Self::insert`].
-    pub fn push(&mut self, text: &str) -> Result<(), Error<A>> {
-        let end = self.characters().len();
-        self.insert(end, text)
-    }
-
-    /// Removes the characters in a range of indexes.
-    ///
-    /// # Errors
-    /// [`Error::OutOfRange`] or [`Error::Stale`], as for a sequence.
-    pub fn remove(&mut self, indexes: Range<usize>) -> Result<(), Error<A>> {
-        self.characters().remove(indexes)
-    }
-
-    /// Returns the current characters in a range of indexes, clamped to the text.
-    pub fn slice(&mut self, indexes: impl RangeBounds<usize>) -> String {
-        self.characters().values(indexes).into_iter().collect()
-    }
-
-    /// Returns the number of characters, including this edit's changes.
-    pub fn len(&mut self) -> usize {
-        self.characters().len()
-    }
-
-    /// Returns whether it is empty.
-    pub fn is_empty(&mut self) -> bool {
-        self.len() == 0
-    }
-
-    fn characters(&mut self) -> Edit<'_, Seq<A, char>> {
-        self.field(|text| &text.characters, |text| &mut text.characters)
     }
 }

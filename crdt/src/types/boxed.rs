@@ -1,7 +1,13 @@
 //! [`Boxed`], a store that allocates only when it has contents.
 
+use std::borrow::Cow;
+
 use causal::{CausalContext, Dot, DoubleSpentDot, Hlc};
 
+use crate::kernel::runs::VisitRun;
+use crate::kernel::stable::Cut;
+use crate::kernel::store::Removal;
+use crate::kernel::undo::Renames;
 use crate::{DotStore, Edit, Error};
 
 /// A heap-allocated store, created on first use. Use it for fields that are usually empty, and for recursive types.
@@ -73,6 +79,10 @@ impl<S: DotStore> Boxed<S> {
         self.store.as_deref()
     }
 
+    pub(crate) fn or_empty(&self) -> Cow<'_, S> {
+        self.store().map_or_else(|| Cow::Owned(S::default()), Cow::Borrowed)
+    }
+
     pub(crate) fn is_listed(&self) -> bool {
         self.is_listed
     }
@@ -85,7 +95,7 @@ impl<S: DotStore> Boxed<S> {
         Self { store: Some(Box::new(store)), is_listed: false }
     }
 
-    fn joined(&mut self, join: impl FnOnce(&mut S)) {
+    pub(crate) fn joined(&mut self, join: impl FnOnce(&mut S)) {
         join(self.store.get_or_insert_default());
         if self.is_bottom() {
             self.store = None;
@@ -168,6 +178,37 @@ impl<S: DotStore> DotStore for Boxed<S> {
 
     fn list(&mut self) {
         self.is_listed = true;
+    }
+
+    fn each_stray(&self, other: &Self, visit: &mut VisitRun<'_, S::Actor>) {
+        if let Some(store) = self.store() {
+            store.each_stray(&other.or_empty(), visit);
+        }
+    }
+
+    fn each_garbage(&self, cut: &Cut<S::Actor>, visit: &mut VisitRun<'_, S::Actor>) {
+        self.store().into_iter().for_each(|store| store.each_garbage(cut, visit));
+    }
+
+    fn renumbered(&self, number: &mut dyn FnMut(u64) -> u64) -> Option<Self> {
+        self.store().map_or_else(|| Some(Self::default()), |store| store.renumbered(number).map(Self::of))
+    }
+
+    fn removed_by(&self, delta: &Self, removal: &Removal<S::Actor>) -> Self {
+        let touched = self.store().filter(|_| delta.store.is_some() || !removal.is_named);
+        let removed = touched.map(|store| store.removed_by(&delta.or_empty(), removal));
+        removed.filter(|it| !it.is_bottom() || delta.store.is_some()).map_or_else(Self::default, Self::of)
+    }
+
+    fn revert(
+        place: &mut Edit<'_, Self>,
+        step: [&Self; 2],
+        renames: &mut Renames<S::Actor>,
+    ) -> Result<(), Error<S::Actor>> {
+        if step.iter().all(|it| it.store.is_none()) {
+            return Ok(());
+        }
+        S::revert(&mut place.inside(), step.map(Self::or_empty).each_ref().map(|it| &**it), renames)
     }
 }
 

@@ -4,15 +4,18 @@ use std::collections::BTreeMap;
 
 use causal::{ActorBytes, DecodeError, Dot, DotFun, Hlc, MAX_COUNTER, Reader, Reason};
 
+use crate::bytes::change::{ChangeKind, Changes};
+use crate::bytes::item::key_bytes;
+use crate::bytes::tagged::BOX;
 use crate::bytes::{ItemBytes, KeyBytes, PayloadBytes, Place, StoreBytes, StoreReader, StoreWriter, Visit, Wanted};
 use crate::sequence::rope::{PageItem, Rope};
 use crate::types::register::{Held, Stamped};
 use crate::types::zset::Scored;
-use crate::{Boxed, Contribution, Deadline, DotMap, Log, Mark, Num, Scalar, Seen, Tally, ZSet};
+use crate::{Boxed, Contribution, Deadline, DotMap, DotStore as _, Log, Mark, Num, Scalar, Seen, Tally, ZSet};
 
 impl<A: ActorBytes, V: ItemBytes + Clone + PartialEq> PayloadBytes<A> for Held<V> {
     fn name(out: &mut String) {
-        out.push_str(V::NAME);
+        V::write_type_name(out);
     }
 
     fn write(&self, to: &mut StoreWriter<A>) {
@@ -28,7 +31,7 @@ impl<A: ActorBytes, V: ItemBytes + Clone + PartialEq> PayloadBytes<A> for Held<V
 impl<A: ActorBytes, V: ItemBytes + Clone + PartialEq> PayloadBytes<A> for Stamped<V> {
     fn name(out: &mut String) {
         out.push('@');
-        out.push_str(V::NAME);
+        V::write_type_name(out);
     }
 
     fn write(&self, to: &mut StoreWriter<A>) {
@@ -49,6 +52,8 @@ impl<A: ActorBytes, V: ItemBytes + Clone + PartialEq> PayloadBytes<A> for Stampe
 /// mark = upto:varint, total:signed                  seen = n:varint, (dot, mark) * n
 /// ```
 impl<A: ActorBytes> PayloadBytes<A> for Contribution<A> {
+    const IS_NUMBER: bool = true;
+
     fn name(out: &mut String) {
         out.push_str("number");
     }
@@ -240,6 +245,18 @@ impl<A: ActorBytes, M: KeyBytes> StoreBytes for ZSet<A, M> {
             _ => Err(path.refuse(Reason::NotCanonical)),
         }
     }
+
+    fn write_tagged(&self, to: &mut StoreWriter<A>) {
+        self.scores().write_tagged(to);
+    }
+
+    fn read_tagged(from: &mut StoreReader<'_, A>) -> Result<Self, DecodeError> {
+        DotMap::read_tagged(from).map(if from.is_delta() { Self::touching } else { Self::sorted })
+    }
+
+    fn each_change(&self, effect: [&Self; 2], to: &mut Changes) {
+        self.scores().each_change(effect.map(Self::scores), to);
+    }
 }
 
 impl<M: KeyBytes> PageItem for Scored<M> {
@@ -284,13 +301,7 @@ impl<S: StoreBytes> StoreBytes for Boxed<S> {
     fn read(from: &mut StoreReader<'_, S::Actor>) -> Result<Self, DecodeError> {
         match from.byte()? {
             0 => Ok(Self::default()),
-            1 => {
-                let store = from.deeper(S::read)?;
-                if !from.is_delta() && store.is_bottom() {
-                    return Err(from.refuse(Reason::NotCanonical));
-                }
-                Ok(Self::of(store))
-            }
+            1 => read_box(from, S::read),
             _ => Err(from.refuse(Reason::NotCanonical)),
         }
     }
@@ -307,6 +318,29 @@ impl<S: StoreBytes> StoreBytes for Boxed<S> {
     fn load(&mut self, path: &mut Reader<'_>, record: &[u8]) -> Result<(), DecodeError> {
         self.store_mut().load(path, record)
     }
+
+    fn write_tagged(&self, to: &mut StoreWriter<S::Actor>) {
+        to.tagged(BOX, self.store().is_none(), |to| self.store().into_iter().for_each(|it| it.write_tagged(to)));
+    }
+
+    fn read_tagged(from: &mut StoreReader<'_, S::Actor>) -> Result<Self, DecodeError> {
+        from.tagged(BOX, |from| read_box(from, S::read_tagged))
+    }
+
+    fn each_change(&self, effect: [&Self; 2], to: &mut Changes) {
+        if effect.iter().any(|it| it.store().is_some()) {
+            self.or_empty().each_change(effect.map(Self::or_empty).each_ref().map(|it| &**it), to);
+        }
+    }
+}
+
+/// Reads the contents of a box.
+pub(crate) fn read_box<'a, S: crate::DotStore<Actor: ActorBytes>>(
+    from: &mut StoreReader<'a, S::Actor>,
+    read: impl FnOnce(&mut StoreReader<'a, S::Actor>) -> Result<S, DecodeError>,
+) -> Result<Boxed<S>, DecodeError> {
+    let store = from.deeper(read)?;
+    if !from.is_delta() && store.is_bottom() { Err(from.refuse(Reason::NotCanonical)) } else { Ok(Boxed::of(store)) }
 }
 
 /// ```text
@@ -317,7 +351,7 @@ impl<A: ActorBytes, V: ItemBytes + Clone + PartialEq> StoreBytes for Log<A, V> {
 
     fn name(out: &mut String) {
         out.push_str("log(");
-        out.push_str(V::NAME);
+        V::write_type_name(out);
         out.push(')');
     }
 
@@ -376,5 +410,29 @@ impl<A: ActorBytes, V: ItemBytes + Clone + PartialEq> StoreBytes for Log<A, V> {
     fn load(&mut self, path: &mut Reader<'_>, record: &[u8]) -> Result<(), DecodeError> {
         let (at, actor) = (Hlc(u64::read_key(path)?), A::read(path)?);
         self.entries_mut().touch(at).touch(actor).load(path, record)
+    }
+
+    fn write_tagged(&self, to: &mut StoreWriter<A>) {
+        let bytes_of = |actor: &A| {
+            let mut bytes = Vec::new();
+            actor.write(&mut bytes);
+            bytes
+        };
+        to.tagged_map(self.entries().iter().map(|(at, actors)| (key_bytes(&at.0), actors)), |actors, to| {
+            to.tagged_map(actors.iter().map(|(actor, live)| (bytes_of(actor), live)), DotFun::write_tagged);
+        });
+    }
+
+    /// An entry may be under another actor than its dot's, if an app that does not know the log has restored it.
+    fn read_tagged(from: &mut StoreReader<'_, A>) -> Result<Self, DecodeError> {
+        let actors =
+            |from: &mut StoreReader<'_, A>| from.tagged_map(A::read, DotFun::read_tagged).map(DotMap::from_iter);
+        from.tagged_map(|key| u64::read_key(key).map(Hlc), actors).map(|all| Self::of(all.into_iter().collect()))
+    }
+
+    fn each_change(&self, effect: [&Self; 2], to: &mut Changes) {
+        if effect.into_iter().any(Self::shows) {
+            to.push(ChangeKind::Value);
+        }
     }
 }

@@ -1,8 +1,11 @@
 //! Resettable counters and numbers. They count exactly the increments that no visible reset has seen, in bounded space.
 
-use causal::{Actor, ActorBytes, Dot, DotFun, Hlc, Run};
+mod undo;
 
-use crate::{Edit, Error, Payload, Seen, Tallies, Tally};
+use causal::{Actor, ActorBytes, ActorId, Dot, DotFun, Hlc, Run};
+
+use crate::kernel::undo::Renames;
+use crate::{Edit, Error, Mark, Payload, Seen, Tallies, Tally};
 use crate::{dot_store, store_bytes};
 
 /// The payload of a live dot in a [`Counter`] or a [`Num`].
@@ -56,6 +59,20 @@ impl<A: Actor> Payload<A> for Contribution<A> {
     fn check_seen(place: &Edit<'_, DotFun<A, Self>>) -> Result<(), Error<A>> {
         check_not_advanced(place)
     }
+
+    fn renumbered(&self, number: &mut dyn FnMut(u64) -> u64) -> Option<Self> {
+        let Contribution::Reset(seen) = self else { return None };
+        let renumber = |Seen { run: old, mark }: &Seen<A>| {
+            let run = Dot { actor: old.actor.clone(), counter: number(old.counter) };
+            let upto = run.counter.wrapping_add(number(mark.upto.wrapping_sub(old.counter)));
+            Seen { run, mark: Mark { upto, total: number(mark.total.whole().cast_unsigned()).cast_signed().into() } }
+        };
+        Some(Contribution::Reset(seen.iter().map(renumber).collect()))
+    }
+
+    fn revert(place: &mut Edit<'_, Live<A>>, step: [&Live<A>; 2], renames: &mut Renames<A>) -> Result<(), Error<A>> {
+        undo::revert(place, step, renames)
+    }
 }
 
 type Live<A> = DotFun<A, Contribution<A>>;
@@ -93,17 +110,18 @@ fn check_not_advanced<A: Actor>(place: &Edit<'_, Live<A>>) -> Result<(), Error<A
     if moved { Err(Error::Stale) } else { Ok(()) }
 }
 
-fn increment<A: Actor>(mut place: Edit<'_, Live<A>>, amount: i64) -> Result<(), Error<A>> {
+/// Adds to the actor's running total, and returns the new dot.
+fn increment<A: Actor>(mut place: Edit<'_, Live<A>>, amount: i64) -> Result<Dot<A>, Error<A>> {
     let actor = place.actor().clone();
     let tallies = tallies(place.everything()); // an increment does not depend on the client's context
     let (mut tally, replaced) = tallies.increment(&Dot { actor, counter: 1 }, amount.into()).ok_or(Error::Overflow)?;
     let begins = replaced.is_none();
-    place.mint(|dot| {
+    let dot = place.mint(|dot| {
         tally.run = if begins { dot.counter } else { tally.run };
         Contribution::Tally(tally)
     })?;
     replaced.into_iter().for_each(|dot| place.supersede(dot)); // last, so that a failure discards nothing
-    Ok(())
+    Ok(dot)
 }
 
 /// A resettable counter: the exact sum of the increments that no visible reset has seen.
@@ -124,7 +142,7 @@ fn increment<A: Actor>(mut place: Edit<'_, Live<A>>, amount: i64) -> Result<(), 
 /// # Ok::<(), crdt::Error<&str>>(())
 /// ```
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Counter<A> {
+pub struct Counter<A = ActorId> {
     live: Live<A>,
 }
 
@@ -152,7 +170,7 @@ impl<A: Actor> Edit<'_, Counter<A>> {
     /// [`Error::Overflow`] if the actor's running total would overflow `i64`; [`Error::Lease`] or [`Error::Exhausted`]
     /// if no dot can be minted.
     pub fn add(&mut self, amount: i64) -> Result<(), Error<A>> {
-        increment(self.field(|counter| &counter.live, |counter| &mut counter.live), amount)
+        increment(self.field(|counter| &counter.live, |counter| &mut counter.live), amount).map(drop)
     }
 }
 
@@ -173,7 +191,7 @@ impl<A: Actor> Edit<'_, Counter<A>> {
 /// # Ok::<(), crdt::Error<&str>>(())
 /// ```
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Num<A> {
+pub struct Num<A = ActorId> {
     live: Live<A>,
 }
 
@@ -219,7 +237,7 @@ impl<A: Actor> Edit<'_, Num<A>> {
     /// # Errors
     /// Those of [`Edit::<Counter<A>>::add`].
     pub fn add(&mut self, amount: i64) -> Result<(), Error<A>> {
-        increment(self.field(|num| &num.live, |num| &mut num.live), amount)
+        increment(self.field(|num| &num.live, |num| &mut num.live), amount).map(drop)
     }
 
     /// Sets the number, replacing the current value.

@@ -1,6 +1,6 @@
 //! Documents: dynamically typed values, nested to any depth.
 
-use causal::{Actor, ActorBytes};
+use causal::{Actor, ActorBytes, ActorId};
 
 use crate::{AwMap, AwSet, Boxed, Counter, DotStore, Edit, Error, MvRegister, Seq, Text};
 use crate::{dot_store, store_bytes};
@@ -56,7 +56,7 @@ scalar_from! {
 /// # Ok::<(), crdt::Error<&str>>(())
 /// ```
 #[derive(Clone, Debug, PartialEq)]
-pub struct Document<A: Actor> {
+pub struct Document<A: Actor = ActorId> {
     register: Boxed<MvRegister<A, Scalar>>,
     counter: Boxed<Counter<A>>,
     set: Boxed<AwSet<A, Scalar>>,

@@ -1,6 +1,6 @@
 //! Boolean flags: enable-wins and disable-wins.
 
-use causal::{Actor, ActorBytes, DotFun};
+use causal::{Actor, ActorBytes, ActorId, DotFun};
 
 use crate::{DotSet, Edit, Error};
 use crate::{dot_store, store_bytes};
@@ -19,7 +19,7 @@ use crate::{dot_store, store_bytes};
 /// # Ok::<(), crdt::Error<&str>>(())
 /// ```
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct EwFlag<A> {
+pub struct EwFlag<A = ActorId> {
     live: DotSet<A>,
 }
 
@@ -73,7 +73,7 @@ impl<A: Actor> Edit<'_, EwFlag<A>> {
 /// # Ok::<(), crdt::Error<&str>>(())
 /// ```
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct DwFlag<A> {
+pub struct DwFlag<A = ActorId> {
     live: DotFun<A, bool>,
 }
 

@@ -54,7 +54,9 @@ impl<A: ActorBytes> LatticeBytes for PnCounter<A> {
 /// The number of elements, then the elements, ascending.
 impl<T: ItemBytes + Ord + Clone> LatticeBytes for GSet<T> {
     fn name() -> String {
-        format!("g-set({})", T::NAME)
+        let mut name = "g-set(".to_owned();
+        T::write_type_name(&mut name);
+        name + ")"
     }
 
     fn write(&self, out: &mut Vec<u8>) {

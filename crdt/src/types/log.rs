@@ -2,8 +2,9 @@
 
 use causal::{Actor, ActorBytes, CausalContext, DecodeError, Dot, DotFun, Hlc};
 
+use crate::kernel::undo::Renames;
 use crate::types::register::Stamped;
-use crate::{DotMap, Edit, Error, dot_store};
+use crate::{DotMap, DotStore, Edit, Error};
 
 /// A log ordered by hybrid clock, then actor.
 ///
@@ -65,7 +66,30 @@ impl<A, V> Default for Log<A, V> {
     }
 }
 
-dot_store!(Log<A: Actor, V> by A, where [V: Clone + PartialEq] { entries: Entries<A, V> });
+impl<A: Actor, V: Clone + PartialEq> DotStore for Log<A, V> {
+    type Actor = A;
+
+    const HAS_PAYLOADS: bool = true;
+
+    crate::__by_field!({ entries } agrees join join_delta group visitors shows clear copies removed_by);
+
+    /// An entry is stored under the actor of its dot, so a restored one moves to this actor.
+    fn revert(
+        place: &mut Edit<'_, Self>,
+        [added, removed]: [&Self; 2],
+        renames: &mut Renames<A>,
+    ) -> Result<(), Error<A>> {
+        let (actor, mut entries) = (place.actor().clone(), place.field(|log| &log.entries, |log| &mut log.entries));
+        for (dot, stamped) in added.dotted(added.entries.iter()) {
+            let dot = renames.latest(dot);
+            entries.at(stamped.at).at(dot.actor.clone()).discard(|live, _| *live == dot);
+        }
+        for (old, stamped) in removed.dotted(removed.entries.iter()) {
+            renames.add(old.clone(), 1, entries.at(stamped.at).at(actor.clone()).mint(|_| stamped.clone())?);
+        }
+        Ok(())
+    }
+}
 
 impl<A: Actor, V: Clone + PartialEq> Log<A, V> {
     pub(crate) fn of(entries: Entries<A, V>) -> Self {

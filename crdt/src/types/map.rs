@@ -1,12 +1,19 @@
 //! Maps whose values are replicated types, nested to any depth.
 
-use std::borrow::Borrow;
+mod packed;
+mod store;
 
-use crate::{DotMap, DotStore, Edit, Error, KeyBytes, StoreBytes};
-use crate::{dot_store, store_bytes};
+use std::borrow::Borrow;
+use std::ops::Deref;
+
+use crate::types::map::packed::Packed;
+use crate::{DotMap, DotStore, Edit, Error};
 
 /// An add-wins map whose values are any dot store. Removing a key resets what the removal has seen. Concurrent updates
 /// survive, with only their own effect.
+///
+/// A removed counter, sequence or text leaves its key and a few bytes, which concurrent updates need, until it is
+/// [compacted](crate::Replica::compact).
 ///
 /// ```
 /// use causal::Minter;
@@ -22,21 +29,73 @@ use crate::{dot_store, store_bytes};
 /// assert_eq!((milk(&phone), milk(&laptop)), (Some(1), Some(1)));
 /// # Ok::<(), crdt::Error<&str>>(())
 /// ```
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug)]
 pub struct AwMap<K, S> {
     entries: DotMap<K, S>,
+    /// In a state: the entries that hold only bookkeeping.
+    packed: Option<Box<Packed<K, S>>>,
+    /// In an edit's delta: the packed entry that the edit is in.
+    unpacked: Option<Box<S>>,
 }
 
 impl<K, S> Default for AwMap<K, S> {
     fn default() -> Self {
-        Self { entries: DotMap::default() }
+        Self::of(DotMap::default())
     }
 }
 
-dot_store!(AwMap<K, S: DotStore> by S::Actor, where [K: Ord + Clone] { entries: DotMap<K, S> });
-store_bytes!(AwMap<K, S: StoreBytes> by S::Actor, "aw-map", where [K: KeyBytes] {
-    entries: DotMap<K, S>
-});
+impl<K: PartialEq, S: PartialEq> PartialEq for AwMap<K, S> {
+    fn eq(&self, other: &Self) -> bool {
+        self.all().eq(other.all())
+    }
+}
+
+impl<K: Eq, S: Eq> Eq for AwMap<K, S> {}
+
+impl<K, S> AwMap<K, S> {
+    fn of(entries: DotMap<K, S>) -> Self {
+        Self { entries, packed: None, unpacked: None }
+    }
+
+    /// Returns the entries that are not packed: in a delta, all that it touches.
+    pub(crate) fn entries(&self) -> &DotMap<K, S> {
+        &self.entries
+    }
+
+    /// Returns all entries, packed or not, by ascending key.
+    fn all(&self) -> impl Iterator<Item = (&K, Held<'_, S>)> {
+        let mut plain = self.entries.pairs().map(|(key, store)| (key, Held::Plain(store))).peekable();
+        let mut packed =
+            self.packed.iter().flat_map(|it| it.iter()).map(|(key, it)| (key, Held::Unpacked(it))).peekable();
+        std::iter::from_fn(move || match (plain.peek(), packed.peek(), &self.packed) {
+            (Some((one, _)), Some((other, _)), Some(all)) if (all.order)(one, other).is_lt() => plain.next(),
+            _ => packed.next().or_else(|| plain.next()),
+        })
+    }
+}
+
+/// The store of an entry.
+enum Held<'m, S> {
+    Plain(&'m S),
+    Unpacked(S),
+}
+
+impl<S> Deref for Held<'_, S> {
+    type Target = S;
+
+    fn deref(&self) -> &S {
+        match self {
+            Held::Plain(store) => store,
+            Held::Unpacked(store) => store,
+        }
+    }
+}
+
+impl<S: PartialEq> PartialEq for Held<'_, S> {
+    fn eq(&self, other: &Self) -> bool {
+        **self == **other
+    }
+}
 
 impl<K: Ord + Clone, S: DotStore> AwMap<K, S> {
     /// Returns the value under a key, if it has visible contents. O(log n).
@@ -66,10 +125,23 @@ impl<K: Ord + Clone, S: DotStore> AwMap<K, S> {
     }
 }
 
-impl<K: Ord + Clone, S: DotStore> Edit<'_, AwMap<K, S>> {
+impl<'e, K: Ord + Clone, S: DotStore> Edit<'e, AwMap<K, S>> {
     /// Descends into the value under a key. The key exists once its value has visible contents.
     pub fn at(&mut self, key: impl Into<K>) -> Edit<'_, S> {
-        self.entries().into_at(key.into())
+        self.reborrow().into_at(key.into())
+    }
+
+    /// Like [`Self::at`], but consumes the handle and keeps its lifetime.
+    pub(crate) fn into_at(self, key: K) -> Edit<'e, S> {
+        let AwMap { entries, unpacked, .. } = self.delta;
+        let plain = self.base.and_then(|map| map.entries.get(&key));
+        *unpacked = self.base.filter(|_| plain.is_none()).and_then(|map| map.packed.as_ref()?.get(&key)).map(Box::new);
+        Edit {
+            base: plain.or(unpacked.as_deref()),
+            delta: entries.touch(key),
+            session: self.session,
+            depth: self.depth,
+        }
     }
 
     /// Removes a key, with everything seen under it. O(log n + what is removed).
@@ -78,10 +150,6 @@ impl<K: Ord + Clone, S: DotStore> Edit<'_, AwMap<K, S>> {
     /// [`Error::Lease`] or [`Error::Exhausted`] if a dot is needed (a counter records its reset) and none can be
     /// minted.
     pub fn remove(&mut self, key: impl Into<K>) -> Result<(), Error<S::Actor>> {
-        self.entries().at(key.into()).clear()
-    }
-
-    fn entries(&mut self) -> Edit<'_, DotMap<K, S>> {
-        self.field(|map| &map.entries, |map| &mut map.entries)
+        self.at(key).clear()
     }
 }

@@ -62,6 +62,14 @@ impl<A: Actor, V: Clone + PartialEq> Edit<'_, MvRegister<A, V>> {
         let mut live = self.field(|register| &register.live, |register| &mut register.live);
         live.replace(Held(value)).map(drop)
     }
+
+    /// Like [`Self::write`], for anything that converts into the value.
+    ///
+    /// # Errors
+    /// Those of [`Self::write`].
+    pub fn set(&mut self, value: impl Into<V>) -> Result<(), Error<A>> {
+        self.write(value.into())
+    }
 }
 
 /// A payload that holds a value and its timestamp.
@@ -135,6 +143,14 @@ impl<A: Actor, V: Clone + PartialEq> Edit<'_, LwwRegister<A, V>> {
         let stamped = Stamped { at: self.now(), value };
         let mut live = self.field(|register| &register.live, |register| &mut register.live);
         live.replace(stamped).map(drop)
+    }
+
+    /// Like [`Self::write`], for anything that converts into the value.
+    ///
+    /// # Errors
+    /// Those of [`Self::write`].
+    pub fn set(&mut self, value: impl Into<V>) -> Result<(), Error<A>> {
+        self.write(value.into())
     }
 }
 

@@ -4,8 +4,11 @@ use std::borrow::Borrow;
 use std::collections::BTreeSet;
 use std::ops::{Range, RangeBounds};
 
-use causal::{Actor, CausalContext, Dot, DoubleSpentDot, Hlc};
+use causal::{Actor, CausalContext, Dot, Hlc};
 
+use crate::kernel::runs::VisitRun;
+use crate::kernel::stable::Cut;
+use crate::kernel::store::Removal;
 use crate::sequence::rope::{Item, Place, Rope};
 use crate::{DotMap, DotStore, Edit, Error, Num};
 
@@ -203,9 +206,7 @@ impl<A: Actor, M: Ord + Clone> DotStore for ZSet<A, M> {
 
     const HAS_PAYLOADS: bool = true;
 
-    fn agrees(&self, other: &Self) -> Result<(), DoubleSpentDot<A>> {
-        self.scores.agrees(&other.scores)
-    }
+    crate::__by_field!({ scores } agrees group shows clear revert);
 
     fn join(&mut self, own: &CausalContext<A>, other: &Self, theirs: &CausalContext<A>) {
         let before: Vec<(M, i64)> = self.order.iter().map(|scored| (scored.member.clone(), scored.score)).collect();
@@ -222,25 +223,12 @@ impl<A: Actor, M: Ord + Clone> DotStore for ZSet<A, M> {
         delta.scores.keys().zip(before).for_each(|(member, before)| self.move_from(before, member));
     }
 
-    fn group(&mut self, own: &CausalContext<A>, other: &Self, theirs: &CausalContext<A>) {
-        self.scores.group(own, &other.scores, theirs);
-    }
-
-    /// In a stored set, the order may include members whose scores are not loaded.
     fn is_bottom(&self) -> bool {
         self.scores.is_bottom() && self.order.is_empty()
     }
 
     fn each_dot(&self, visit: &mut dyn FnMut(&Dot<A>)) {
         self.scores.each_dot(visit);
-    }
-
-    fn shows(&self) -> bool {
-        self.scores.shows()
-    }
-
-    fn clear(place: &mut Edit<'_, Self>) -> Result<(), Error<A>> {
-        place.numbers().clear()
     }
 
     fn part(&self, dots: &CausalContext<A>) -> Self {
@@ -253,6 +241,18 @@ impl<A: Actor, M: Ord + Clone> DotStore for ZSet<A, M> {
 
     fn list(&mut self) {
         self.scores.list();
+    }
+
+    fn each_stray(&self, other: &Self, visit: &mut VisitRun<'_, A>) {
+        self.scores.each_stray(&other.scores, visit);
+    }
+
+    fn each_garbage(&self, cut: &Cut<A>, visit: &mut VisitRun<'_, A>) {
+        self.scores.each_garbage(cut, visit);
+    }
+
+    fn removed_by(&self, delta: &Self, removal: &Removal<A>) -> Self {
+        Self::touching(self.scores.removed_by(&delta.scores, removal))
     }
 }
 

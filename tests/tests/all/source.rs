@@ -59,7 +59,19 @@ const LAYERS: &[(&str, &[&str])] = &[
             "error id",
         ],
     ),
-    ("crdt/src", &["laws serde_form", "types", "sequence stored token", "bytes", "kernel", "cell error small_map"]),
+    (
+        "crdt/src",
+        &[
+            "laws prelude serde_form",
+            "durable",
+            "types",
+            "sequence stored token",
+            "sync",
+            "bytes",
+            "kernel",
+            "cell error small_map",
+        ],
+    ),
 ];
 
 fn root() -> &'static Path {

@@ -15,9 +15,11 @@
 use causal::{ActorBytes, DecodeError, MAX_COUNTER, Reader, Reason};
 use smallvec::SmallVec;
 
+use crate::bytes::change::Changes;
+use crate::bytes::tagged::{ITEMS, VARINTS};
 use crate::sequence::seq::Seq;
 use crate::sequence::seq::span::{Id, Span};
-use crate::{ItemBytes, StoreBytes, StoreReader, StoreWriter, Visit, Wanted};
+use crate::{DotStore as _, ItemBytes, StoreBytes, StoreReader, StoreWriter, Visit, Wanted};
 
 const ALIVE: u8 = 1;
 const CONTINUES: u8 = 2;
@@ -27,45 +29,40 @@ impl<A: ActorBytes, T: ItemBytes + Clone + PartialEq> StoreBytes for Seq<A, T> {
 
     fn name(out: &mut String) {
         out.push_str("seq(");
-        out.push_str(T::NAME);
+        T::write_type_name(out);
         out.push(')');
     }
 
     fn write(&self, to: &mut StoreWriter<A>) {
-        let names = &self.order.names;
-        let mut spans: Vec<&Span<T>> = self.order.spans().collect();
-        spans.sort_by(|x, y| (names.name(x.id.actor), x.id.counter).cmp(&(names.name(y.id.actor), y.id.counter)));
-        let actors = spans.chunk_by(|x, y| x.id.actor == y.id.actor);
-        to.varint(actors.clone().count() as u64);
-        for spans in actors {
-            to.actor(names.name(spans[0].id.actor));
-            let runs: Vec<&[&Span<T>]> = spans.chunk_by(|x, y| x.is_continued_by(y)).collect();
-            to.varint(runs.len() as u64);
-            let mut before: Option<&Span<T>> = None;
-            for run in runs {
-                self.write_run(before, run, to);
-                before = run.last().copied();
-            }
-        }
+        self.write_with(to, |value, to| to.item(value, None));
     }
 
     fn read(from: &mut StoreReader<'_, A>) -> Result<Self, DecodeError> {
-        let (mut seq, mut last) = (Self::default(), None);
-        for _ in 0..from.varint()? {
-            let actor = from.actor()?;
-            if last.as_ref().is_some_and(|last| *last >= actor) {
-                return Err(from.refuse(Reason::NotCanonical));
-            }
-            let id = Id { actor: seq.order.names.intern(&actor), counter: 0 };
-            let mut end = Span { id, len: 1, left: None, right: None, values: SmallVec::new() };
-            for _ in 0..from.varint()? {
-                let span = seq.read_run(&end, from)?;
-                end = span.removed_part(span.len - 1, span.len);
-                if from.is_delta() { seq.order.keep(span) } else { seq.order.settle(span) }
-            }
-            last = Some(actor);
+        Self::read_with(from, |from| from.item(None))
+    }
+
+    fn write_tagged(&self, to: &mut StoreWriter<A>) {
+        if T::IS_VARINT {
+            return to.tagged(VARINTS, self.is_bottom(), |to| self.write(to));
         }
-        Ok(seq)
+        let counted = |value: &T, to: &mut StoreWriter<A>| {
+            let mut bytes = Vec::new();
+            value.write_item(None, &mut bytes);
+            to.counted(&bytes);
+        };
+        to.tagged(ITEMS, self.is_bottom(), |to| self.write_with(to, counted));
+    }
+
+    fn read_tagged(from: &mut StoreReader<'_, A>) -> Result<Self, DecodeError> {
+        if T::IS_VARINT {
+            return from.tagged(VARINTS, Self::read);
+        }
+        let value = |bytes| T::read_item(None, &mut Reader::new(bytes));
+        from.tagged(ITEMS, |from| Self::read_with(from, |from| from.counted(value)))
+    }
+
+    fn each_change(&self, effect: [&Self; 2], to: &mut Changes) {
+        self.report(effect, to);
     }
 
     fn unload(&self, wanted: Wanted, path: &mut Vec<u8>, visit: &mut Visit<'_>) {
@@ -78,6 +75,57 @@ impl<A: ActorBytes, T: ItemBytes + Clone + PartialEq> StoreBytes for Seq<A, T> {
 }
 
 impl<A: ActorBytes, T: ItemBytes + Clone + PartialEq> Seq<A, T> {
+    fn write_with(&self, to: &mut StoreWriter<A>, write: impl Fn(&T, &mut StoreWriter<A>)) {
+        if to.is_snapshot {
+            let is_ordered = !self.has_waiting();
+            to.byte(is_ordered.into());
+            if is_ordered {
+                return self.write_in_order(to, write);
+            }
+        }
+        let names = &self.order.names;
+        let mut spans: Vec<&Span<T>> = self.order.spans().collect();
+        spans.sort_by(|x, y| (names.name(x.id.actor), x.id.counter).cmp(&(names.name(y.id.actor), y.id.counter)));
+        let actors = spans.chunk_by(|x, y| x.id.actor == y.id.actor);
+        to.varint(actors.clone().count() as u64);
+        for spans in actors {
+            to.actor(names.name(spans[0].id.actor));
+            let runs: Vec<&[&Span<T>]> = spans.chunk_by(|x, y| x.is_continued_by(y)).collect();
+            to.varint(runs.len() as u64);
+            let mut before: Option<&Span<T>> = None;
+            for run in runs {
+                self.write_run(before, run, to);
+                run.iter().flat_map(|span| &span.values).for_each(|value| write(value, to));
+                before = run.last().copied();
+            }
+        }
+    }
+
+    fn read_with<'a>(
+        from: &mut StoreReader<'a, A>,
+        read: impl Fn(&mut StoreReader<'a, A>) -> Result<T, DecodeError>,
+    ) -> Result<Self, DecodeError> {
+        if from.is_snapshot() && from.item(None)? {
+            return Self::read_in_order(from, read);
+        }
+        let (mut seq, mut last) = (Self::default(), None);
+        for _ in 0..from.varint()? {
+            let actor = from.actor()?;
+            if last.as_ref().is_some_and(|last| *last >= actor) {
+                return Err(from.refuse(Reason::NotCanonical));
+            }
+            let id = Id { actor: seq.order.names.intern(&actor), counter: 0 };
+            let mut end = Span { id, len: 1, left: None, right: None, values: SmallVec::new() };
+            for _ in 0..from.varint()? {
+                let span = seq.read_run(&end, from, &read)?;
+                end = span.removed_part(span.len - 1, span.len);
+                if from.is_delta() { seq.order.keep(span) } else { seq.order.settle(span, &|_, _| false) }
+            }
+            last = Some(actor);
+        }
+        Ok(seq)
+    }
+
     fn write_run(&self, before: Option<&Span<T>>, run: &[&Span<T>], to: &mut StoreWriter<A>) {
         let first = run[0];
         let is_continuation = before.is_some_and(|before| {
@@ -103,11 +151,15 @@ impl<A: ActorBytes, T: ItemBytes + Clone + PartialEq> Seq<A, T> {
                 to.varint(anchor.counter);
             }
         }
-        run.iter().flat_map(|span| &span.values).for_each(|value| to.item(value, None));
     }
 
     /// Reads a run that comes after the element `end` of the same actor (counter 0: none).
-    fn read_run(&mut self, end: &Span<T>, from: &mut StoreReader<'_, A>) -> Result<Span<T>, DecodeError> {
+    fn read_run<'a>(
+        &mut self,
+        end: &Span<T>,
+        from: &mut StoreReader<'a, A>,
+        read: impl Fn(&mut StoreReader<'a, A>) -> Result<T, DecodeError>,
+    ) -> Result<Span<T>, DecodeError> {
         let flags = from.byte()?;
         let is_continuation = flags & CONTINUES > 0;
         let gap = if is_continuation { 0 } else { from.varint()? };
@@ -126,7 +178,9 @@ impl<A: ActorBytes, T: ItemBytes + Clone + PartialEq> Seq<A, T> {
         };
         let len = usize::try_from(len).map_err(|_| from.refuse(Reason::Overflow))?;
         let alive = if flags & ALIVE > 0 { len } else { 0 };
-        let values = (0..alive).map(|_| from.item(None)).collect::<Result<_, _>>()?;
+        // The length is not trusted.
+        let mut values = SmallVec::with_capacity(alive.min(1_024));
+        (0..alive).try_for_each(|_| read(from).map(|value| values.push(value)))?;
         Ok(Span { id, len, left, right, values })
     }
 

@@ -6,6 +6,9 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
+use smallvec::SmallVec;
+
+use crate::sequence::rope::{Item, Place, Rope};
 use crate::sequence::seq::span::Id;
 
 /// A range of visible elements.
@@ -15,6 +18,16 @@ pub(crate) enum Piece {
     Before(Range<usize>),
     /// A run that this edit has inserted.
     New { id: Id, len: usize },
+}
+
+impl Item for Piece {
+    type Key = ();
+
+    fn weight(&self) -> usize {
+        self.len()
+    }
+
+    fn key(&self) {}
 }
 
 impl Piece {
@@ -61,12 +74,12 @@ pub(crate) enum Draft {
     #[default]
     Clean,
     One(Step),
-    Many(Overlay),
+    Many(Box<Overlay>),
 }
 
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct Overlay {
-    pieces: Vec<Piece>,
+    pieces: Rope<Piece>,
     /// The successors that this edit has changed. The key `None` is the start of the sequence.
     successors: BTreeMap<Option<Id>, Option<Id>>,
 }
@@ -77,14 +90,17 @@ impl Draft {
         match self {
             Draft::Clean => before,
             Draft::One(step) => before + step.inserted_len() - step.replaces.len(),
-            Draft::Many(overlay) => overlay.pieces.iter().map(Piece::len).sum(),
+            Draft::Many(overlay) => overlay.pieces.weight(),
         }
     }
 
     /// Returns the view, if the edit has made a step.
     pub(crate) fn overlay(&mut self, before: usize) -> Option<&Overlay> {
         if let Draft::One(step) = self {
-            let mut overlay = Overlay { pieces: vec![Piece::Before(0..before)], successors: BTreeMap::new() };
+            let mut overlay = Box::<Overlay>::default();
+            if before > 0 {
+                overlay.pieces.insert(None, Piece::Before(0..before), |_, _| {});
+            }
             overlay.record(step.clone());
             *self = Draft::Many(overlay);
         }
@@ -105,15 +121,17 @@ impl Draft {
 }
 
 impl Overlay {
-    /// The pieces of a range. O(pieces).
-    pub(crate) fn range(&self, range: Range<usize>) -> Vec<Piece> {
-        let (mut found, mut start) = (Vec::new(), 0);
-        for piece in &self.pieces {
-            let (from, to) = (range.start.max(start), range.end.min(start + piece.len()));
-            if from < to {
-                found.push(piece.part(from - start..to - start));
+    /// Returns the pieces of a range. O(log pieces + those returned).
+    pub(crate) fn range(&self, range: Range<usize>) -> SmallVec<[Piece; 1]> {
+        let (place, offset) = self.pieces.find(range.start).unzip();
+        let (mut found, mut from, mut left) = (SmallVec::new(), offset.unwrap_or(0), range.len());
+        for piece in self.pieces.iter_from(place) {
+            if left == 0 {
+                break;
             }
-            start += piece.len();
+            let count = left.min(piece.len() - from);
+            found.push(piece.part(from..from + count));
+            (from, left) = (0, left - count);
         }
         found
     }
@@ -124,47 +142,30 @@ impl Overlay {
     }
 
     fn record(&mut self, Step { replaces, inserted }: Step) {
-        if let Some(Inserted { id, len, left, right }) = inserted {
-            self.successors.insert(left, Some(id));
-            self.successors.insert(Some(id.plus(len - 1)), right);
+        self.split(replaces.end);
+        let (mut at, mut left) = (self.split(replaces.start), replaces.len());
+        while let Some(piece) = at.filter(|_| left > 0).and_then(|place| self.pieces.remove(place)) {
+            (at, left) = (self.split(replaces.start), left - piece.len());
         }
-        let (mut first, mut start) = (0, 0);
-        while first < self.pieces.len() && start + self.pieces[first].len() <= replaces.start {
-            start += self.pieces[first].len();
-            first += 1;
+        let Some(Inserted { id, len, left, right }) = inserted else { return };
+        self.successors.insert(left, Some(id));
+        self.successors.insert(Some(id.plus(len - 1)), right);
+        // Continuous typing makes one piece.
+        match self.pieces.before(at).map(|before| (before, self.pieces.get(before).clone())) {
+            Some((before, Piece::New { id: first, len: typed })) if first.plus(typed) == id => {
+                self.pieces.update(before, |piece| *piece = Piece::New { id: first, len: typed + len });
+            }
+            _ => drop(self.pieces.insert(at, Piece::New { id, len }, |_, _| {})),
         }
-        let (mut last, mut end) = (first, start);
-        while last < self.pieces.len() && end < replaces.end {
-            end += self.pieces[last].len();
-            last += 1;
-        }
-        if last == first && start < replaces.start {
-            end += self.pieces[first].len();
-            last += 1;
-        }
-        let new = inserted.map(|run| Piece::New { id: run.id, len: run.len });
-        let (head, tail) = if first < last {
-            let (one, other) = (&self.pieces[first], &self.pieces[last - 1]);
-            let rest = end - replaces.end;
-            (Some(one.part(0..replaces.start - start)), Some(other.part(other.len() - rest..other.len())))
-        } else {
-            (None, None)
-        };
-        let filled = |piece: &Piece| piece.len() > 0;
-        let middle = [head, new, tail].into_iter().flatten().filter(filled);
-        self.pieces.splice(first..last, middle.collect::<Vec<_>>());
-        self.join_run(first);
     }
 
-    /// Merges adjacent new pieces with consecutive ids, so that continuous typing makes one piece.
-    fn join_run(&mut self, from: usize) {
-        for at in (from.saturating_sub(1)..(from + 2).min(self.pieces.len().saturating_sub(1))).rev() {
-            if let [Piece::New { id, len }, Piece::New { id: next, len: more }] = &self.pieces[at..at + 2]
-                && id.plus(*len) == *next
-            {
-                self.pieces[at] = Piece::New { id: *id, len: len + more };
-                self.pieces.remove(at + 1);
-            }
+    /// Makes a piece start at an index and returns its position, or `None` at the end.
+    fn split(&mut self, index: usize) -> Option<Place> {
+        let (place, offset) = self.pieces.find(index)?;
+        if offset == 0 {
+            return Some(place);
         }
+        let rest = self.pieces.update(place, |piece| std::mem::replace(piece, piece.part(0..offset)))?;
+        self.pieces.insert(self.pieces.next(place), rest.part(offset..rest.len()), |_, _| {})
     }
 }

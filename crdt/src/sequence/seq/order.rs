@@ -7,17 +7,19 @@
 //! by scanning a list that records both origins.)
 //!
 //! The *skeleton* holds the ids and anchors of all elements ever inserted. It only grows, because a removed element may
-//! be an anchor. An element's dot is in the context exactly if the element is in the skeleton, so a removal carries the
-//! ids and anchors of the elements it removes. An element whose anchors have not arrived waits, and is not visible.
+//! be an anchor. An element's dot is in the context exactly if the element is in the skeleton or has been compacted, so a
+//! removal carries the ids and anchors of the elements it removes. An element whose anchors have not arrived waits, and is
+//! not visible.
 
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
 
-use causal::{Actor, Dot};
+use causal::{Actor, CausalContext, Dot, Run};
 use smallvec::SmallVec;
 
+use crate::kernel::runs::{collect, overlap};
 use crate::sequence::rope::{Item, Place, Rope};
 use crate::sequence::seq::span::{Id, Names, Span};
 use crate::small_map::SmallMap;
@@ -223,18 +225,12 @@ impl<A: Actor, T: Clone + PartialEq> Ordered<A, T> {
         next.map(|next| next.counter).min()
     }
 
-    /// Merges a span. Known elements change only by being removed. New elements are passed to `file`, as tombstones if
-    /// `is_removed`. `file` is [`Self::settle`] in a state and [`Self::keep`] in a delta.
-    pub(crate) fn absorb(
-        &mut self,
-        span: Span<T>,
-        is_removed: impl Fn(&Names<A>, Id) -> bool,
-        file: fn(&mut Self, Span<T>),
-    ) {
+    /// Merges a span into a state or a delta with the context `own`. Known elements change only by being removed.
+    pub(crate) fn absorb(&mut self, span: Span<T>, own: &CausalContext<A>, is_state: bool) {
         let mut rest = Some(span);
         while let Some(mut part) = rest.take() {
             if self.ends.get(part.id.actor as usize).is_none_or(|end| *end < part.id.counter) {
-                return self.absorb_new(part, &is_removed, file);
+                return self.absorb_new(part, own, is_state);
             }
             if let Some((known, offset)) = self.span_of(part.id) {
                 let (count, is_live) = (part.len.min(known.len - offset), known.is_live());
@@ -251,33 +247,42 @@ impl<A: Actor, T: Clone + PartialEq> Ordered<A, T> {
             if unknown < part.len as u64 {
                 rest = Some(part.split_off(unknown as usize));
             }
-            self.absorb_new(part, &is_removed, file);
+            self.absorb_new(part, own, is_state);
         }
     }
 
-    /// Merges a span whose elements are all new.
-    fn absorb_new(
-        &mut self,
-        mut span: Span<T>,
-        is_removed: impl Fn(&Names<A>, Id) -> bool,
-        file: fn(&mut Self, Span<T>),
-    ) {
-        while span.is_live() {
-            let gone = is_removed(&self.names, span.id);
-            let same = (1..span.len).find(|at| is_removed(&self.names, span.id.plus(*at)) != gone);
-            let rest = same.map(|at| span.split_off(at));
-            if gone {
-                span.values.clear();
+    /// Merges a span whose elements are all unknown. Those that are in the context have been compacted, and stay out.
+    fn absorb_new(&mut self, span: Span<T>, own: &CausalContext<A>, is_state: bool) {
+        let actor = self.names.name(span.id.actor);
+        if overlap(own, actor, span.run()).1 {
+            let new = collect(|visit| visit(actor, span.run())).minus(own);
+            for (_, Run { first, last }) in new.runs() {
+                let part = span.part((first - span.id.counter) as usize, (last - span.id.counter) as usize + 1);
+                self.absorb_new(part, own, is_state);
             }
-            match rest {
-                Some(rest) => file(self, std::mem::replace(&mut span, rest)),
-                None => break,
-            }
+        } else if let Some(place) = self.continued_by(&span).filter(|_| is_state) {
+            self.note_end(&span);
+            self.placed.update(place, |typed| typed.append(span));
+        } else if is_state {
+            self.settle(span, &|order, anchor| order.is_compacted(anchor, own));
+        } else {
+            self.keep(span);
         }
-        file(self, span);
     }
 
-    fn note_end(&mut self, span: &Span<T>) {
+    /// Returns the span that was looked up last, if a new one simply continues it, as in typing.
+    fn continued_by(&self, span: &Span<T>) -> Option<Place> {
+        let place = Some(self.hint.place()).filter(|_| self.size.is_none() && self.loose.is_empty())?;
+        let next = || self.placed.next(place).map(|next| self.placed.get(next).id);
+        (self.placed.try_get(place)?.is_continued_by(span) && next() == span.right).then_some(place)
+    }
+
+    /// Returns whether an element is in a context and not in the skeleton.
+    pub(crate) fn is_compacted(&self, id: Id, context: &CausalContext<A>) -> bool {
+        context.contains(&self.names.dot(id)) && self.span_of(id).is_none()
+    }
+
+    pub(super) fn note_end(&mut self, span: &Span<T>) {
         let (actor, end) = (span.id.actor as usize, span.last().counter);
         if self.ends.len() <= actor {
             self.ends.resize(actor + 1, 0);
@@ -294,10 +299,12 @@ impl<A: Actor, T: Clone + PartialEq> Ordered<A, T> {
         }
     }
 
-    /// Places a span and any spans that waited for it, or makes it wait for a missing anchor.
-    pub(crate) fn settle(&mut self, span: Span<T>) {
+    /// Places a span and any spans that waited for it, or makes it wait for a missing anchor. A compacted anchor is
+    /// replaced by the end of the sequence.
+    pub(crate) fn settle(&mut self, span: Span<T>, is_compacted: &dyn Fn(&Self, Id) -> bool) {
         self.note_end(&span);
-        let mut ready: Vec<Span<T>> = self.cut(span).into_iter().rev().collect();
+        let (new, mut ready) = (span.id..=span.last(), self.cut(span));
+        ready.reverse();
         while let Some(span) = ready.pop() {
             let (first, last) = (span.id, span.last());
             match self.place(span) {
@@ -309,8 +316,15 @@ impl<A: Actor, T: Clone + PartialEq> Ordered<A, T> {
                     }
                 }
                 Err((span, missing)) => {
-                    self.waiting_for.entry(missing).or_default().push(span.id);
-                    self.loose.insert(span.id, span);
+                    // The anchors of a woken span were checked before, and may be in `ready` now.
+                    let is_kept = |id: &Id| !new.contains(&span.id) || !is_compacted(self, *id);
+                    let [left, right] = [span.left, span.right].map(|id| id.filter(is_kept));
+                    if (left, right) == (span.left, span.right) {
+                        self.waiting_for.entry(missing).or_default().push(span.id);
+                        self.loose.insert(span.id, span);
+                    } else {
+                        ready.push(Span { left, right, ..span });
+                    }
                 }
             }
         }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use causal::Dot;
+use causal::{Dot, Run};
 use smallvec::SmallVec;
 
 use crate::sequence::rope::Item;
@@ -50,6 +50,10 @@ impl<T> Span<T> {
 
     pub(crate) fn last(&self) -> Id {
         self.id.plus(self.len - 1)
+    }
+
+    pub(crate) fn run(&self) -> Run {
+        Run { first: self.id.counter, last: self.last().counter }
     }
 
     /// Returns the offset of an element in the span.

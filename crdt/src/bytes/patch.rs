@@ -1,0 +1,112 @@
+//! Patches: the answer to a digest, with a checksum of what both replicas hold.
+//!
+//! ```text
+//! patch = length:varint, context  shared dots:varint  checksum:8  delta
+//! ```
+
+use causal::{CausalContext, DecodeError, Reader};
+use xxhash_rust::xxh3::xxh3_64;
+
+use crate::bytes::saved::{seal, unseal};
+use crate::bytes::{StoreBytes, StoreWriter, put_counted, put_varint};
+use crate::kernel::twins::held;
+use crate::{Delta, Digest, Replica, State, SyncError};
+
+const MAGIC: &[u8; 3] = b"dcp";
+
+/// The changes that the sender of a [`Digest`] lacks. Unlike a plain [diff](State::diff), it reveals an actor that was
+/// used twice, carries [compactions](Replica::compact), and has a checksum.
+///
+/// ```
+/// use causal::Minter;
+/// use crdt::{AwSet, Patch, Replica, SyncError};
+/// let [mut old, mut reinstalled] = [1, 1].map(|actor| Replica::<AwSet<u64, String>>::new(Minter::once(actor)));
+/// let _ = (old.edit(|cart| cart.add("milk"))?, reinstalled.edit(|cart| cart.add("eggs"))?);
+/// let bytes = old.state().patch(&reinstalled.state().digest()).to_bytes();
+/// assert_eq!(reinstalled.apply_patch(&Patch::from_bytes(&bytes)?), Err(SyncError::ActorReused));
+/// # Ok::<(), crdt::Error<u64>>(())
+/// ```
+#[derive(Clone, Debug)]
+pub struct Patch<S: StoreBytes> {
+    pub(crate) delta: Delta<S>,
+    /// The sender's context.
+    context: CausalContext<S::Actor>,
+    /// The number of dots that are live at both replicas, and the checksum of their places and payloads.
+    shared: u64,
+    checksum: u64,
+}
+
+impl<S: StoreBytes> State<S> {
+    /// Returns what the sender of `digest` lacks. O(n).
+    #[must_use]
+    pub fn patch(&self, digest: &Digest<S>) -> Patch<S> {
+        let ((seen, live), diff) = (digest.parts(), self.diff(digest));
+        // A digest does not list tombstones, so name all that may have been compacted.
+        let mut context = self.context().minus(&held(&**self)).intersection(seen);
+        let is_named = diff.is_named() && context.is_empty();
+        context.union(diff.context());
+        let shared = live.intersection(self.context()).minus(&context);
+        let delta = Delta::from_parts(diff.into_store(), context, is_named);
+        Patch { delta, context: self.context().clone(), shared: shared.len(), checksum: self.checksum(&shared) }
+    }
+
+    fn checksum(&self, dots: &CausalContext<S::Actor>) -> u64 {
+        xxh3_64(&StoreWriter::record(|to| self.part(dots).write(to)))
+    }
+}
+
+impl<S: StoreBytes> Patch<S> {
+    /// Compares the shared dots with a state's. If that has removed some since its digest, they cannot be compared.
+    pub(crate) fn verify(&self, state: &State<S>) -> Result<(), SyncError<S::Actor>> {
+        let shared = state.dots().intersection(&self.context).minus(self.delta.context());
+        if shared.len() == self.shared && state.checksum(&shared) != self.checksum {
+            Err(SyncError::ActorReused)
+        } else {
+            Ok(())
+        }
+    }
+
+    pub(crate) fn write(&self, out: &mut Vec<u8>) {
+        put_counted(&self.context.to_bytes(), out);
+        put_varint(self.shared, out);
+        out.extend(self.checksum.to_le_bytes());
+        out.extend(self.delta.to_bytes());
+    }
+
+    pub(crate) fn read(bytes: &[u8]) -> Result<Self, DecodeError> {
+        let mut from = Reader::new(bytes);
+        let (context, shared) = (CausalContext::from_bytes(from.counted()?)?, from.varint()?);
+        let checksum = u64::from_le_bytes(from.array()?);
+        Ok(Self { delta: Delta::from_bytes(from.rest())?, context, shared, checksum })
+    }
+
+    /// Encodes the patch, compressed and with a checksum.
+    ///
+    /// # Panics
+    /// If it exceeds 2 GiB.
+    #[must_use]
+    pub fn to_bytes(&self) -> Vec<u8> {
+        let mut bytes = Vec::new();
+        self.write(&mut bytes);
+        seal(MAGIC, &bytes)
+    }
+
+    /// Decodes a patch.
+    ///
+    /// # Errors
+    /// [`DecodeError`] if it is damaged, truncated, or of another type.
+    pub fn from_bytes(bytes: &[u8]) -> Result<Self, DecodeError> {
+        unseal(MAGIC, bytes, Self::read)
+    }
+}
+
+impl<S: StoreBytes> Replica<S> {
+    /// Merges the answer to this replica's digest. O(n).
+    ///
+    /// # Errors
+    /// [`SyncError::ActorReused`], or the errors of [`Self::apply`]. Nothing is changed then.
+    pub fn apply_patch(&mut self, patch: &Patch<S>) -> Result<(), SyncError<S::Actor>> {
+        patch.verify(self.state())?;
+        Ok(self.apply(&patch.delta)?)
+    }
+}

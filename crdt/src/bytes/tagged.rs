@@ -1,0 +1,254 @@
+//! The tagged encoding of the fields of derived structs. It describes its own structure, so that an app can merge fields
+//! whose types it does not know. FORMAT.md specifies it.
+
+use std::sync::Arc;
+
+use causal::{ActorBytes, DecodeError, Reader, Reason};
+
+use crate::bytes::{StoreBytes, StoreReader, StoreWriter, put_counted, type_hash};
+
+/// The tags. Each is a bit, because an unknown field keeps whatever it is sent.
+pub(crate) const EMPTY: u8 = 0;
+pub(crate) const VALUES: u8 = 1;
+pub(crate) const NUMBER: u8 = 2;
+pub(crate) const MAP: u8 = 4;
+pub(crate) const BOX: u8 = 8;
+pub(crate) const VARINTS: u8 = 16;
+pub(crate) const ITEMS: u8 = 32;
+pub(crate) const FIELDS: u8 = 64;
+pub(crate) const OPAQUE: u8 = 128;
+
+/// The longest name of a field.
+const NAME_BYTES: usize = 128;
+/// The deepest nesting of unknown stores.
+const MAX_NESTING: u16 = 300;
+
+/// The name of a field, and the hash of its type's name.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct FieldId {
+    pub(crate) name: Box<[u8]>,
+    pub(crate) kind: [u8; 3],
+}
+
+/// The hashes of types, by the address of the function that names them.
+#[derive(Debug, Default)]
+struct Kinds(Vec<(usize, [u8; 3])>);
+
+impl Kinds {
+    fn of<S: StoreBytes>(&mut self) -> [u8; 3] {
+        let address = S::name as fn(&mut String) as usize;
+        self.0.iter().find(|(known, _)| *known == address).map(|(_, kind)| *kind).unwrap_or_else(|| {
+            self.0.push((address, type_hash::<S>()));
+            self.0[self.0.len() - 1].1
+        })
+    }
+}
+
+/// The fields that a writer has named so far.
+#[derive(Debug, Default)]
+pub(super) struct FieldWriter {
+    named: Vec<FieldId>,
+    kinds: Kinds,
+}
+
+/// The fields that a reader has met so far.
+#[derive(Debug, Default)]
+pub(super) struct FieldReader {
+    named: Vec<Arc<FieldId>>,
+    kinds: Kinds,
+    nesting: u16,
+}
+
+/// The most different fields in one encoding, so that finding one stays quick.
+const MAX_FIELDS: usize = 4_096;
+
+type WritePart<'a, A> = &'a dyn Fn(&mut StoreWriter<A>);
+type ReadPart<'a, 'b, A> = &'a mut dyn FnMut(&mut StoreReader<'b, A>) -> Result<(), DecodeError>;
+
+impl<A: ActorBytes> StoreWriter<A> {
+    /// Writes a tag and the store after it, or [`EMPTY`].
+    pub(crate) fn tagged(&mut self, tag: u8, is_empty: bool, write: impl FnOnce(&mut Self)) {
+        self.byte(if is_empty { EMPTY } else { tag });
+        if !is_empty {
+            write(self);
+        }
+    }
+
+    /// Writes a length and that many bytes.
+    pub(crate) fn counted(&mut self, bytes: &[u8]) {
+        put_counted(bytes, &mut self.out);
+    }
+
+    /// Writes a map whose keys are given as bytes.
+    pub(crate) fn tagged_map<V>(&mut self, entries: impl Iterator<Item = (Vec<u8>, V)>, write: impl Fn(V, &mut Self)) {
+        let entries: Vec<(Vec<u8>, V)> = entries.collect();
+        self.tagged(MAP, entries.is_empty(), |to| to.map_entries(entries, write));
+    }
+
+    /// Writes such a map after its tag.
+    pub(crate) fn map_entries<V>(&mut self, mut entries: Vec<(Vec<u8>, V)>, write: impl Fn(V, &mut Self)) {
+        entries.sort_by(|(one, _), (other, _)| one.cmp(other));
+        self.varint(entries.len() as u64);
+        let mut before = None;
+        for (key, value) in entries {
+            self.item(&key, before.as_ref());
+            write(value, self);
+            before = Some(key);
+        }
+    }
+
+    /// Returns the number of bytes written.
+    pub(crate) fn position(&self) -> usize {
+        self.out.len()
+    }
+
+    /// Writes the fields that `write` passes to [`Self::field`], by ascending name.
+    pub(crate) fn fields(&mut self, write: impl FnOnce(&mut Self)) {
+        self.byte(EMPTY);
+        self.end_fields(self.out.len() - 1, write);
+    }
+
+    /// Writes fields. If there are any, ends their list and adds [`FIELDS`] to the tag at an earlier position.
+    pub(crate) fn end_fields(&mut self, tag_at: usize, write: impl FnOnce(&mut Self)) {
+        let start = self.out.len();
+        write(self);
+        if self.out.len() > start {
+            self.out[tag_at] |= FIELDS;
+            self.byte(0);
+        }
+    }
+
+    /// Writes a field, unless it is empty.
+    pub(crate) fn field(&mut self, name: &[u8], kind: [u8; 3], write: impl FnOnce(&mut Self)) {
+        let (start, known) = (self.out.len(), self.fields.named.len());
+        let number = self.fields.named.iter().position(|id| id.kind == kind && *id.name == *name);
+        self.varint(number.unwrap_or(known) as u64 + 1);
+        if number.is_none() {
+            self.fields.named.push(FieldId { name: name.into(), kind });
+            self.counted(name);
+            self.out.extend(kind);
+        }
+        let value = self.out.len();
+        write(self);
+        if self.out[value..] == [EMPTY] {
+            self.out.truncate(start);
+            self.fields.named.truncate(known);
+        }
+    }
+
+    /// Returns the hash of a field's type.
+    #[doc(hidden)]
+    pub fn kind_of<S: StoreBytes>(&mut self) -> [u8; 3] {
+        self.fields.kinds.of::<S>()
+    }
+
+    /// Writes fields that are named by their position.
+    #[doc(hidden)]
+    pub fn tuple(&mut self, parts: &[WritePart<'_, A>]) {
+        self.fields(|to| (0..=u8::MAX).zip(parts).for_each(|(at, write)| to.field(&[at], [0; 3], write)));
+    }
+}
+
+impl<'a, A: ActorBytes> StoreReader<'a, A> {
+    /// Reads a store with this tag, or an empty one.
+    pub(crate) fn tagged<S: Default>(
+        &mut self,
+        tag: u8,
+        read: impl FnOnce(&mut Self) -> Result<S, DecodeError>,
+    ) -> Result<S, DecodeError> {
+        match self.byte()? {
+            EMPTY => Ok(S::default()),
+            found if found == tag => read(self),
+            found => Err(self.refuse(Reason::OtherKind(found))),
+        }
+    }
+
+    /// Reads a length and that many bytes, and decodes them.
+    pub(crate) fn counted<T>(
+        &mut self,
+        read: impl FnOnce(&'a [u8]) -> Result<T, DecodeError>,
+    ) -> Result<T, DecodeError> {
+        read(self.from.counted()?).map_err(|why| self.refuse(why.reason))
+    }
+
+    /// Reads a map that [`StoreWriter::tagged_map`] wrote.
+    pub(crate) fn tagged_map<K, S: crate::DotStore>(
+        &mut self,
+        key_of: impl Fn(&mut Reader<'_>) -> Result<K, DecodeError>,
+        read: impl Fn(&mut Self) -> Result<S, DecodeError>,
+    ) -> Result<Vec<(K, S)>, DecodeError> {
+        self.tagged(MAP, |from| from.map_entries(key_of, read))
+    }
+
+    /// Reads such a map after its tag.
+    pub(crate) fn map_entries<K, S: crate::DotStore>(
+        &mut self,
+        key_of: impl Fn(&mut Reader<'_>) -> Result<K, DecodeError>,
+        read: impl Fn(&mut Self) -> Result<S, DecodeError>,
+    ) -> Result<Vec<(K, S)>, DecodeError> {
+        let (mut entries, mut before) = (Vec::new(), None);
+        for _ in 0..self.varint()? {
+            let bytes: Vec<u8> = self.item(before.as_ref())?;
+            let key = key_of(&mut Reader::new(&bytes)).map_err(|why| self.refuse(why.reason))?;
+            let store = read(self)?;
+            if !self.is_delta() && store.is_bottom() {
+                return Err(self.refuse(Reason::NotCanonical));
+            }
+            entries.push((key, store));
+            before = Some(bytes);
+        }
+        Ok(entries)
+    }
+
+    /// Reads a list of fields after its tag.
+    pub(crate) fn field_list(
+        &mut self,
+        mut read: impl FnMut(&mut Self, &FieldId) -> Result<(), DecodeError>,
+    ) -> Result<(), DecodeError> {
+        while let Some(number) = self.varint()?.checked_sub(1) {
+            if number == self.fields.named.len() as u64 {
+                let name = self.from.counted()?;
+                if name.len() > NAME_BYTES || self.fields.named.len() == MAX_FIELDS {
+                    return Err(self.refuse(Reason::Overflow));
+                }
+                self.fields.named.push(Arc::new(FieldId { name: name.into(), kind: self.from.array()? }));
+            }
+            let id = usize::try_from(number).ok().and_then(|number| self.fields.named.get(number));
+            let id = Arc::clone(id.ok_or(self.refuse(Reason::NotCanonical))?);
+            read(self, &id)?;
+        }
+        Ok(())
+    }
+
+    /// Reads a field, which must have the type `S`.
+    #[doc(hidden)]
+    pub fn field<S: StoreBytes<Actor = A>>(&mut self, id: &FieldId) -> Result<S, DecodeError> {
+        if id.kind == self.fields.kinds.of::<S>() {
+            S::read_tagged(self)
+        } else {
+            Err(self.refuse(Reason::OtherKind(FIELDS)))
+        }
+    }
+
+    /// Reads fields that are named by their position.
+    #[doc(hidden)]
+    pub fn tuple(&mut self, parts: &mut [ReadPart<'_, 'a, A>]) -> Result<(), DecodeError> {
+        self.tagged(FIELDS, |from| {
+            from.field_list(|from, id| match *id.name {
+                [at] if usize::from(at) < parts.len() => parts[usize::from(at)](from),
+                _ => Err(from.refuse(Reason::OtherKind(FIELDS))),
+            })
+        })
+    }
+
+    /// Runs `read` one unknown store deeper.
+    pub(crate) fn nested<T>(
+        &mut self,
+        read: impl FnOnce(&mut Self) -> Result<T, DecodeError>,
+    ) -> Result<T, DecodeError> {
+        self.fields.nesting += 1;
+        let outcome = if self.fields.nesting > MAX_NESTING { Err(self.refuse(Reason::Overflow)) } else { read(self) };
+        self.fields.nesting -= 1;
+        outcome
+    }
+}

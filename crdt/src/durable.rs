@@ -1,0 +1,349 @@
+//! [`Durable`], the replica for apps: it has its own identity and storage, and syncs.
+
+mod log;
+pub(crate) mod options;
+pub(crate) mod storage;
+
+use std::convert::Infallible;
+use std::fmt;
+use std::ops::Deref;
+use std::sync::mpsc::{Receiver, Sender, channel};
+
+use causal::{ActorId, Lease, Leased, Minter};
+
+use crate::bytes::change::{ChangeEvent, Changes};
+use crate::durable::log::{Contents, Log, Record};
+use crate::durable::options::{OpenError, Options};
+use crate::durable::storage::{Directory, Storage};
+use crate::kernel::undo::{Direction, UndoStack};
+use crate::sync::Syncable;
+use crate::sync::history::{History, Step, Update, Version};
+use crate::{Delta, Digest, Edit, Error, Replica, State, StoreBytes, SyncError};
+
+/// A replica of an object of type `S` that is kept in storage. Reads go to the type, as in `todos.get("milk")`.
+///
+/// An edit is durable when it returns, and before any other replica can see it. The replica has a random actor, which it
+/// keeps from start to start. It takes a new one if its storage is a copy or a restored backup, or was being written when
+/// the process ended. Damage to its storage is an error.
+///
+/// ```
+/// use crdt::prelude::*;
+/// # let folder = tempfile::tempdir()?;
+/// # let path = folder.path();
+/// let mut cart = Durable::<AwSet<String>>::open(path)?;
+/// cart.edit(|cart| cart.add("milk"))?;
+/// drop(cart);
+/// assert!(Durable::<AwSet<String>>::open(path)?.contains("milk"));
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// ```
+pub struct Durable<S: StoreBytes, T = Directory> {
+    replica: Replica<S>,
+    id: ActorId,
+    history: History<S::Actor>,
+    log: Log<T>,
+    options: Options,
+    undo: UndoStack<S>,
+    subscribers: Vec<Sender<ChangeEvent>>,
+    dropped_bytes: usize,
+}
+
+/// The lease of a durable replica is its log: a dot is stored before it leaves, so all up to the last stored one are taken.
+struct Logged<A>(Leased<A>);
+
+impl<A: Clone> Lease<A> for Logged<A> {
+    type Error = Infallible;
+
+    fn load(&mut self) -> Result<Leased<A>, Infallible> {
+        Ok(self.0.clone())
+    }
+
+    fn extend(&mut self, _: u64) -> Result<(), Infallible> {
+        Ok(())
+    }
+
+    fn renew(&mut self) -> Result<A, Infallible> {
+        unreachable!("a durable replica replaces its minter")
+    }
+}
+
+fn minter<S: StoreBytes<Actor: From<ActorId>>>(id: ActorId, state: &State<S>) -> Minter<S::Actor, Logged<S::Actor>> {
+    let actor = id.into();
+    let Ok(minter) = Minter::open(Logged(Leased { through: state.context().max(&actor), actor }));
+    minter
+}
+
+fn failed<A>(why: std::io::Error) -> Error<A> {
+    Error::Records(why.to_string())
+}
+
+#[cfg(any(unix, windows))]
+impl<S: StoreBytes<Actor: From<ActorId> + Send + 'static>> Durable<S> {
+    /// Opens the replica in a directory, or creates both. It uses the system's clock.
+    ///
+    /// # Errors
+    /// [`OpenError`]. No data is changed then.
+    pub fn open(directory: impl AsRef<std::path::Path>) -> Result<Self, OpenError> {
+        Self::open_with(Directory::open(directory)?, Options::default())
+    }
+}
+
+#[cfg(any(unix, windows))]
+impl<S: StoreBytes<Actor: From<ActorId> + Send + 'static>> Durable<S, storage::Memory> {
+    /// Creates a replica that is lost when it is dropped, for tests and examples.
+    ///
+    /// # Panics
+    /// If the operating system has no random numbers.
+    #[must_use]
+    pub fn in_memory() -> Self {
+        Self::open_with(storage::Memory::default(), Options::default()).expect("a random actor")
+    }
+}
+
+impl<A, S, T> Durable<S, T>
+where
+    A: causal::ActorBytes + From<ActorId> + Send + 'static,
+    S: StoreBytes<Actor = A>,
+    T: Storage,
+{
+    /// Opens the replica in any storage, or creates it.
+    ///
+    /// # Errors
+    /// [`OpenError`]. No data is changed then.
+    pub fn open_with(storage: T, mut options: Options) -> Result<Self, OpenError> {
+        let (log, Contents { id, state, history, dropped_bytes }) = Log::open(storage, options.salvages)?;
+        let (is_new, id) = (id.is_none(), id.map_or_else(&mut options.new_actor, Ok)?);
+        let minter = minter(id, &state);
+        let replica = Replica::recover(state, minter).unwrap_or_else(|_| unreachable!("the lease covers the state"));
+        let (undo, subscribers) = (UndoStack::new(options.undo_steps), Vec::new());
+        let mut durable = Self { replica, id, history, log, options, undo, subscribers, dropped_bytes };
+        if is_new {
+            // It is stored with the next write, so a replica on a full disk can still be read.
+            durable.log.add(&Record::<A>::Actor(id));
+        }
+        Ok(durable)
+    }
+
+    /// Returns this replica's current actor.
+    #[must_use]
+    pub fn actor(&self) -> &A {
+        self.replica.actor()
+    }
+
+    /// Returns the whole state, for example to [save](State::save) it or for its [digest](State::digest).
+    #[must_use]
+    pub fn state(&self) -> &State<S> {
+        self.replica.state()
+    }
+
+    /// Returns the number of bytes at the end of the storage that opening has dropped: a torn write, or with
+    /// [`Options::salvages`] everything from the first damage on.
+    #[must_use]
+    pub fn dropped_bytes(&self) -> usize {
+        self.dropped_bytes
+    }
+
+    /// Edits the object and stores the edit, atomically. Returns the result of `change`.
+    ///
+    /// # Errors
+    /// The error of `change`, or [`Error::Records`] if the storage fails. The object is unchanged then. After a storage
+    /// error, a restart before the next write may still show the edit.
+    pub fn edit<R>(&mut self, change: impl FnOnce(&mut Edit<'_, S>) -> Result<R, Error<A>>) -> Result<R, Error<A>> {
+        self.try_edit(change)
+    }
+
+    /// Like [`Self::edit`], for a change that may fail with an error of the application.
+    ///
+    /// # Errors
+    /// Those of [`Self::edit`].
+    pub fn try_edit<R, E: From<Error<A>>>(
+        &mut self,
+        change: impl FnOnce(&mut Edit<'_, S>) -> Result<R, E>,
+    ) -> Result<R, E> {
+        let (delta, result) = self.replica.prepare((self.options.clock)(), change)?;
+        self.commit(&delta, None)?;
+        Ok(result)
+    }
+
+    /// Reverts this replica's latest edit since it was opened, and returns whether there was one.
+    ///
+    /// It is a new edit, which syncs like any other. Others' edits stay: a value that they have overwritten keeps theirs, a
+    /// counter keeps their increments, and a text keeps what they typed. If two replicas remove the same text, element or
+    /// counter and both undo that, it is restored twice. A removal that was compacted is the last that can be undone.
+    ///
+    /// # Errors
+    /// Those of [`Self::edit`].
+    pub fn undo(&mut self) -> Result<bool, Error<A>> {
+        self.revert(Direction::Undo)
+    }
+
+    /// Reverts the latest undo, unless an edit has followed it, and returns whether there was one.
+    ///
+    /// # Errors
+    /// Those of [`Self::edit`].
+    pub fn redo(&mut self) -> Result<bool, Error<A>> {
+        self.revert(Direction::Redo)
+    }
+
+    /// Returns whether there are edits to undo, and undos to redo.
+    #[must_use]
+    pub fn can_undo_and_redo(&self) -> (bool, bool) {
+        (self.undo.len(Direction::Undo) > 0, self.undo.len(Direction::Redo) > 0)
+    }
+
+    /// Returns a channel of all later changes, local and remote. They are sent before the call that makes them returns.
+    /// Drop the receiver to unsubscribe.
+    pub fn subscribe(&mut self) -> Receiver<ChangeEvent> {
+        let (sender, receiver) = channel();
+        self.subscribers.push(sender);
+        receiver
+    }
+
+    /// Merges and stores a delta that did not come through the sync protocol.
+    ///
+    /// # Errors
+    /// [`Error::DoubleSpent`] if it shows an actor that was used twice, or [`Error::Records`]. Nothing is changed then.
+    pub fn apply(&mut self, delta: &Delta<S>) -> Result<(), Error<A>> {
+        self.check(delta, false)?;
+        self.store_own(delta).map(|()| self.take(delta))
+    }
+
+    /// Merges and stores a whole state, such as one that was [saved](State::save).
+    ///
+    /// # Errors
+    /// Those of [`Self::apply`].
+    pub fn merge(&mut self, other: &State<S>) -> Result<(), Error<A>> {
+        self.apply(&other.to_delta())
+    }
+
+    /// Drops the bookkeeping of removals that every replica has seen, here and, with the next sync, at the others. See
+    /// [`Replica::compact`]. A peer whose session [is synced](crate::SyncSession::is_synced) needs no digest.
+    ///
+    /// # Errors
+    /// [`Error::Behind`] if another replica has writes that this one lacks, or [`Error::Records`].
+    pub fn compact(&mut self, others: &[Digest<S>]) -> Result<(), Error<A>> {
+        self.apply(&self.state().compaction(others)?)?;
+        self.log.rewrite(self.id, self.replica.state(), &self.history).map_err(failed)
+    }
+
+    /// Takes a new actor. Call it before the first edit after a rollback that the storage cannot notice, such as to a
+    /// snapshot of the whole disk.
+    ///
+    /// # Errors
+    /// [`Error::Records`] if there are no random numbers.
+    pub fn renew(&mut self) -> Result<(), Error<A>> {
+        self.id = (self.options.new_actor)().map_err(failed)?;
+        self.replica.set_minter(minter(self.id, self.replica.state()));
+        self.log.add(&Record::<A>::Actor(self.id));
+        Ok(())
+    }
+
+    fn revert(&mut self, direction: Direction) -> Result<bool, Error<A>> {
+        let delta = self.undo.prepare(direction, &mut self.replica, (self.options.clock)())?;
+        Ok(delta.map(|delta| self.commit(&delta, Some(direction))).transpose()?.is_some())
+    }
+
+    /// Stores and merges the delta of an edit.
+    fn commit(&mut self, delta: &Delta<S>, direction: Option<Direction>) -> Result<(), Error<A>> {
+        if delta.is_empty() {
+            return Ok(());
+        }
+        self.store_own(delta)?;
+        let effect = self.state().effect(delta);
+        self.replica.take(delta);
+        self.publish(&effect, true);
+        self.undo.record(direction, effect);
+        Ok(())
+    }
+
+    /// Stores a delta that is about to be merged as this actor's next change.
+    fn store_own(&mut self, delta: &Delta<S>) -> Result<(), Error<A>> {
+        if !delta.is_empty() {
+            let change = self.history.next(self.replica.actor(), (self.options.clock)(), delta.to_bytes());
+            self.flush(Some(&Record::Change(&change)))?;
+            self.history.record(Step::Change(change));
+        }
+        Ok(())
+    }
+
+    /// Makes the state durable, and then a record that it does not include yet.
+    fn flush(&mut self, next: Option<&Record<'_, A>>) -> Result<(), Error<A>> {
+        self.log.flush(self.id, self.replica.state(), &self.history, next).map_err(failed)
+    }
+
+    /// Checks a delta from elsewhere. If this replica has forgotten edits of its own, it goes on as a new actor.
+    fn check(&mut self, delta: &Delta<S>, has_own_changes: bool) -> Result<(), Error<A>> {
+        if has_own_changes || delta.context().max(self.actor()) > self.state().context().max(self.actor()) {
+            self.renew()?;
+        }
+        self.replica.check(delta)
+    }
+
+    /// Merges a checked delta from elsewhere.
+    fn take(&mut self, delta: &Delta<S>) {
+        let effect = (!self.subscribers.is_empty()).then(|| self.state().effect(delta));
+        self.replica.take_checked(delta);
+        effect.iter().for_each(|effect| self.publish(effect, false));
+    }
+
+    fn publish(&mut self, effect: &[S; 2], is_local: bool) {
+        if !self.subscribers.is_empty() {
+            let events = Changes::of(&*self.replica, effect, is_local);
+            self.subscribers.retain(|subscriber| events.iter().all(|event| subscriber.send(event.clone()).is_ok()));
+        }
+    }
+}
+
+impl<A, S, T> Syncable for Durable<S, T>
+where
+    A: causal::ActorBytes + From<ActorId> + Send + 'static,
+    S: StoreBytes<Actor = A>,
+    T: Storage,
+{
+    type Store = S;
+
+    fn history(&mut self) -> Result<&History<A>, Error<A>> {
+        self.flush(None).map(|()| &self.history)
+    }
+
+    fn version(&mut self) -> Result<&Version<A>, Error<A>> {
+        Ok(&self.history.version)
+    }
+
+    fn with_state<R>(&mut self, read: impl FnOnce(&State<S>) -> R) -> Result<R, Error<A>> {
+        Ok(read(self.state()))
+    }
+
+    fn merge_update(&mut self, update: Update<S>) -> Result<(), SyncError<A>> {
+        let (step, delta) = match update {
+            Update::Change(change, delta) => {
+                self.check(&delta, change.actor == *self.actor())?;
+                self.log.add(&Record::Change(&change));
+                (Step::Change(change), delta)
+            }
+            Update::Patch(version, patch) => {
+                patch.verify(self.state())?;
+                self.check(&patch.delta, version.of(self.actor()).count > self.history.version.of(self.actor()).count)?;
+                self.log.add(&Record::Jump(&version, &patch.delta.to_bytes()));
+                (Step::Jump(version), patch.delta)
+            }
+        };
+        self.history.record(step);
+        self.take(&delta);
+        Ok(())
+    }
+}
+
+/// Reads go to the type.
+impl<S: StoreBytes, T> Deref for Durable<S, T> {
+    type Target = S;
+
+    fn deref(&self) -> &S {
+        &self.replica
+    }
+}
+
+impl<S: StoreBytes + fmt::Debug, T> fmt::Debug for Durable<S, T> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Durable").field("actor", &self.id).field("object", &*self.replica).finish_non_exhaustive()
+    }
+}

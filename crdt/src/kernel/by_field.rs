@@ -1,0 +1,143 @@
+//! Macros that implement [`DotStore`](crate::DotStore) for a struct, field by field.
+
+/// Implements [`DotStore`] field by field for a struct of dot stores. A struct with one field is a newtype.
+/// `#[derive(Crdt)]` is shorter, and its structs can gain and lose fields.
+///
+/// ```
+/// use causal::{Actor, DotFun, Minter};
+/// use crdt::{Counter, Edit, Error, EwFlag, Replica, dot_store};
+///
+/// /// How many like it, and whether it is pinned.
+/// #[derive(Clone, Debug, PartialEq)]
+/// struct Post<A> {
+///     likes: Counter<A>,
+///     pinned: EwFlag<A>,
+/// }
+///
+/// impl<A> Default for Post<A> {
+///     fn default() -> Self {
+///         Self { likes: Counter::default(), pinned: EwFlag::default() }
+///     }
+/// }
+///
+/// dot_store!(Post<A: Actor> by A { likes: Counter<A>, pinned: EwFlag<A> });
+///
+/// fn like<A: Actor>(post: &mut Edit<'_, Post<A>>) -> Result<(), Error<A>> {
+///     post.field(|post| &post.likes, |post| &mut post.likes).add(1)
+/// }
+///
+/// let mut post = Replica::<Post<&str>>::new(Minter::once("a"));
+/// let _ = post.edit(like)?;
+/// assert_eq!((post.likes.value(), post.pinned.is_enabled()), (1, false));
+/// # Ok::<(), Error<&str>>(())
+/// ```
+#[macro_export]
+macro_rules! dot_store {
+    ($name:ident<$($parameter:ident $(: $bound:path)?),*> by $actor:ty $(, where [$($clause:tt)*])? { $($field:ident: $store:ty),+ $(,)? }) => {
+        impl<$($parameter $(: $bound)?),*> $crate::DotStore for $name<$($parameter),*> $(where $($clause)*)? {
+            type Actor = $actor;
+
+            const HAS_PAYLOADS: bool = $(<$store as $crate::DotStore>::HAS_PAYLOADS)||+;
+
+            $crate::__by_field!({ $($field)+ } agrees join join_delta group visitors shows clear copies removed_by revert);
+        }
+    };
+}
+
+/// Writes the named methods of `DotStore` for a struct with these fields.
+#[doc(hidden)]
+#[macro_export]
+macro_rules! __by_field {
+    ($fields:tt $method:ident $($more:ident)+) => {
+        $crate::__by_field!($fields $method);
+        $($crate::__by_field!($fields $more);)+
+    };
+    ({ $($field:ident)+ } agrees) => {
+        fn agrees(&self, other: &Self) -> ::std::result::Result<(), $crate::causal::DoubleSpentDot<Self::Actor>> {
+            $($crate::DotStore::agrees(&self.$field, &other.$field)?;)+
+            ::std::result::Result::Ok(())
+        }
+    };
+    ({ $($field:ident)+ } visitors) => {
+        fn is_bottom(&self) -> bool {
+            $($crate::DotStore::is_bottom(&self.$field))&&+
+        }
+
+        fn each_dot(&self, visit: &mut dyn FnMut(&$crate::causal::Dot<Self::Actor>)) {
+            $($crate::DotStore::each_dot(&self.$field, visit);)+
+        }
+
+        fn each_waiting(&self, visit: &mut dyn FnMut(&$crate::causal::Dot<Self::Actor>)) {
+            $($crate::DotStore::each_waiting(&self.$field, visit);)+
+        }
+
+        fn each_stray(&self, other: &Self, visit: &mut $crate::internal::VisitRun<'_, Self::Actor>) {
+            $($crate::DotStore::each_stray(&self.$field, &other.$field, visit);)+
+        }
+
+        fn each_garbage(
+            &self,
+            cut: &$crate::internal::Cut<Self::Actor>,
+            visit: &mut $crate::internal::VisitRun<'_, Self::Actor>,
+        ) {
+            $($crate::DotStore::each_garbage(&self.$field, cut, visit);)+
+        }
+
+        fn latest(&self) -> $crate::causal::Hlc {
+            $crate::causal::Hlc(0)$(.max($crate::DotStore::latest(&self.$field)))+
+        }
+
+        fn list(&mut self) {
+            $($crate::DotStore::list(&mut self.$field);)+
+        }
+    };
+    ({ $($field:ident)+ } shows) => {
+        fn shows(&self) -> bool {
+            $($crate::DotStore::shows(&self.$field))||+
+        }
+    };
+    ({ $($field:ident)+ } clear) => {
+        fn clear(place: &mut $crate::Edit<'_, Self>) -> ::std::result::Result<(), $crate::Error<Self::Actor>> {
+            $($crate::DotStore::clear(&mut place.field(|it| &it.$field, |it| &mut it.$field))?;)+
+            ::std::result::Result::Ok(())
+        }
+    };
+    ({ $($field:ident)+ } copies) => {
+        fn part(&self, dots: &$crate::causal::CausalContext<Self::Actor>) -> Self {
+            Self { $($field: $crate::DotStore::part(&self.$field, dots)),+ }
+        }
+
+        fn renumbered(&self, number: &mut dyn FnMut(u64) -> u64) -> ::std::option::Option<Self> {
+            ::std::option::Option::Some(Self { $($field: $crate::DotStore::renumbered(&self.$field, number)?),+ })
+        }
+    };
+    ({ $($field:ident)+ } removed_by) => {
+        fn removed_by(&self, delta: &Self, removal: &$crate::internal::Removal<Self::Actor>) -> Self {
+            Self { $($field: $crate::DotStore::removed_by(&self.$field, &delta.$field, removal)),+ }
+        }
+    };
+    ({ $($field:ident)+ } revert) => {
+        fn revert(
+            place: &mut $crate::Edit<'_, Self>,
+            step: [&Self; 2],
+            renames: &mut $crate::internal::Renames<Self::Actor>,
+        ) -> ::std::result::Result<(), $crate::Error<Self::Actor>> {
+            $(
+                let mut field = place.field(|it| &it.$field, |it| &mut it.$field);
+                $crate::DotStore::revert(&mut field, step.map(|it| &it.$field), renames)?;
+            )+
+            ::std::result::Result::Ok(())
+        }
+    };
+    // `join`, `join_delta` or `group`.
+    ({ $($field:ident)+ } $join:ident) => {
+        fn $join(
+            &mut self,
+            own: &$crate::causal::CausalContext<Self::Actor>,
+            other: &Self,
+            theirs: &$crate::causal::CausalContext<Self::Actor>,
+        ) {
+            $($crate::DotStore::$join(&mut self.$field, own, &other.$field, theirs);)+
+        }
+    };
+}

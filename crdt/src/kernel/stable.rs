@@ -1,0 +1,34 @@
+//! Compaction: drops the bookkeeping of removals that every replica has seen.
+//!
+//! A counter's reset is needed while a concurrent increment can arrive, and a tombstone while a concurrent insertion
+//! can. Neither can once every replica has seen the removal and this one has all that they did before. Compaction is a
+//! delta that holds those dots in its context and nowhere in its store, so it spreads like any removal.
+
+use causal::CausalContext;
+
+use crate::kernel::runs::collect;
+use crate::{Delta, Digest, DotStore, Error, State};
+
+/// A stable cut: the dots that every replica has.
+#[derive(Debug)]
+pub struct Cut<A> {
+    pub(crate) seen: CausalContext<A>,
+    /// Those of them that are live at no other replica.
+    pub(crate) removed: CausalContext<A>,
+}
+
+impl<S: DotStore> State<S> {
+    /// Returns the delta that compacts this state, given the digests of all other replicas. O(n).
+    pub(crate) fn compaction(&self, others: &[Digest<S>]) -> Result<Delta<S>, Error<S::Actor>> {
+        let (mut seen, mut live) = (self.context().clone(), CausalContext::new());
+        for (context, theirs) in others.iter().map(Digest::parts) {
+            if !self.context().covers(context) {
+                return Err(Error::Behind);
+            }
+            seen = seen.intersection(context);
+            live.union(theirs);
+        }
+        let cut = Cut { removed: seen.minus(&live), seen };
+        Ok(Delta::from_parts(S::default(), collect(|visit| self.each_garbage(&cut, visit)), false))
+    }
+}

@@ -1,0 +1,135 @@
+//! Undo and redo of a replica's own edits.
+//!
+//! An undo is a new edit: it removes what the earlier edit added, as far as that is still live, and writes what it removed
+//! again under new dots. Earlier steps know those values by their old dots, so the new names are recorded.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use causal::{Actor, Dot, DotFun, Run};
+
+use crate::kernel::runs::run_of;
+use crate::{Delta, DotStore, Edit, Error, Payload, Replica};
+
+/// The dots under which undos have restored removed values: for a first old dot, a length and a first new dot.
+#[derive(Clone, Debug)]
+pub struct Renames<A> {
+    known: BTreeMap<Dot<A>, NewName<A>>,
+    /// Those of an undo that is not committed yet.
+    pending: Vec<(Dot<A>, NewName<A>)>,
+    /// Whether that undo has restored compacted elements. Earlier steps would not find their places among them.
+    pub(crate) ends_history: bool,
+}
+
+type NewName<A> = (u64, Dot<A>);
+
+impl<A: Actor> Renames<A> {
+    pub(crate) fn add(&mut self, old: Dot<A>, len: u64, new: Dot<A>) {
+        self.pending.push((old, (len, new)));
+    }
+
+    /// Returns a run with all later names of its parts, the latest last.
+    pub(crate) fn names(&self, first: &Dot<A>, len: u64) -> Vec<(Dot<A>, u64)> {
+        let (mut names, mut at) = (vec![(first.clone(), len)], 0);
+        while let Some((first, len)) = names.get(at).cloned() {
+            let (Run { last, .. }, dot) = (run_of(&first, len), |counter| Dot { actor: first.actor.clone(), counter });
+            let before = self.known.range(dot(0)..=dot(last)).rev();
+            for (old, (len, new)) in before.take_while(|(old, (len, _))| old.counter + len > first.counter) {
+                let (from, to) = (old.counter.max(first.counter), last.min(old.counter + len - 1));
+                names.push((Dot::new(new.actor.clone(), new.counter + (from - old.counter)), to - from + 1));
+            }
+            at += 1;
+        }
+        names
+    }
+
+    /// Returns the latest name of a dot.
+    pub(crate) fn latest(&self, dot: &Dot<A>) -> Dot<A> {
+        self.names(dot, 1).pop().map_or_else(|| dot.clone(), |(latest, _)| latest)
+    }
+}
+
+/// Reverts a write to a place, unless another write has replaced it.
+pub(crate) fn revert_place<A: Actor, V: Payload<A>>(
+    place: &mut Edit<'_, DotFun<A, V>>,
+    [added, removed]: [&DotFun<A, V>; 2],
+    renames: &mut Renames<A>,
+) -> Result<(), Error<A>> {
+    let mut written: Vec<Dot<A>> = added.dots().map(|dot| renames.latest(dot)).collect();
+    written.retain(|dot| place.everything().any(|(live, _)| live == dot));
+    if written.is_empty() && !added.is_empty() {
+        return Ok(());
+    }
+    written.into_iter().for_each(|dot| place.supersede(dot));
+    removed
+        .iter()
+        .try_for_each(|(old, value)| place.mint(|_| value.clone()).map(|new| renames.add(old.clone(), 1, new)))
+}
+
+/// The direction of a step through the history.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Direction {
+    Undo,
+    Redo,
+}
+
+/// The edits that can be undone and redone, each as what it added and what it removed.
+#[derive(Clone, Debug)]
+pub(crate) struct UndoStack<S: DotStore> {
+    /// By [`Direction`], the latest last.
+    steps: [VecDeque<[S; 2]>; 2],
+    renames: Renames<S::Actor>,
+    pub(crate) limit: usize,
+}
+
+impl<S: DotStore> UndoStack<S> {
+    pub(crate) fn new(limit: usize) -> Self {
+        Self {
+            steps: Default::default(),
+            renames: Renames { known: BTreeMap::new(), pending: Vec::new(), ends_history: false },
+            limit,
+        }
+    }
+
+    pub(crate) fn len(&self, direction: Direction) -> usize {
+        self.steps[direction as usize].len()
+    }
+
+    /// Prepares the edit that reverts the latest step. It drops steps that other replicas have overwritten.
+    pub(crate) fn prepare(
+        &mut self,
+        direction: Direction,
+        replica: &mut Replica<S>,
+        wall_ms: u64,
+    ) -> Result<Option<Delta<S>>, Error<S::Actor>> {
+        let steps = &mut self.steps[direction as usize];
+        while let Some(step) = steps.back() {
+            self.renames.pending.clear();
+            self.renames.ends_history = false;
+            let (delta, ()) = replica.prepare(wall_ms, |edit| S::revert(edit, step.each_ref(), &mut self.renames))?;
+            if !delta.is_empty() {
+                return Ok(Some(delta));
+            }
+            steps.pop_back();
+        }
+        Ok(None)
+    }
+
+    /// Records a committed edit, which was prepared here if it has a direction.
+    pub(crate) fn record(&mut self, direction: Option<Direction>, step: [S; 2]) {
+        if let Some(direction) = direction {
+            self.steps[direction as usize].pop_back();
+            self.steps[direction as usize].retain(|_| !self.renames.ends_history);
+            self.renames.known.extend(self.renames.pending.drain(..));
+        } else {
+            self.steps[Direction::Redo as usize].clear();
+            if self.len(Direction::Undo) == 0 {
+                self.renames.known.clear();
+            }
+        }
+        let steps = &mut self.steps[usize::from(direction == Some(Direction::Undo))];
+        steps.push_back(step);
+        if steps.len() > self.limit {
+            steps.pop_front();
+        }
+    }
+}

@@ -1,0 +1,215 @@
+//! Replicated text, with indexes in characters, UTF-16 code units or UTF-8 bytes.
+
+use std::ops::{Range, RangeBounds};
+
+use causal::{Actor, ActorBytes, ActorId};
+
+use crate::sequence::seq::Seq;
+use crate::sequence::seq::cursor::{Bias, TextCursor};
+use crate::{Edit, Error, dot_store, store_bytes};
+
+/// The unit of an index into a text.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Unit {
+    /// Unicode scalar values, Rust's `char`.
+    Char,
+    /// UTF-16 code units, as in JavaScript, Java and Swift's `NSString`.
+    Utf16,
+    /// UTF-8 bytes, as in Rust's `str`.
+    Utf8,
+}
+
+impl Unit {
+    fn of(self, character: char) -> usize {
+        match self {
+            Unit::Char => 1,
+            Unit::Utf16 => character.len_utf16(),
+            Unit::Utf8 => character.len_utf8(),
+        }
+    }
+
+    /// Converts an index into these runs of characters. It fails inside a character and past the end.
+    fn convert<'t>(self, index: usize, to: Unit, runs: impl Iterator<Item = &'t [char]>) -> Option<usize> {
+        let (mut left, mut converted) = (index, 0);
+        for run in runs {
+            if run.len() <= left && run.iter().fold(0, |all, character| all | u32::from(*character)) < 0x80 {
+                (left, converted) = (left - run.len(), converted + run.len());
+                continue;
+            }
+            for character in run {
+                if left == 0 {
+                    return Some(converted);
+                }
+                (left, converted) = (left.checked_sub(self.of(*character))?, converted + to.of(*character));
+            }
+        }
+        (left == 0).then_some(converted)
+    }
+}
+
+/// Replicated text: a sequence of characters. Indexes count Unicode scalar values, unless a [`Unit`] is given.
+///
+/// ```
+/// use causal::Minter;
+/// use crdt::{Replica, Text};
+/// let [mut a, mut b] = ["a", "b"].map(|name| Replica::<Text<&str>>::new(Minter::once(name)));
+/// b.apply(&a.edit(|text| text.insert(0, "Hello!"))?)?;
+/// let (world, there) = (a.edit(|text| text.insert(5, " World"))?, b.edit(|text| text.insert(5, " there"))?);
+/// a.apply(&there)?;
+/// b.apply(&world)?;
+/// assert_eq!((a.to_string(), b.to_string()), ("Hello World there!".into(), "Hello World there!".into()));
+/// # Ok::<(), crdt::Error<&str>>(())
+/// ```
+#[derive(Clone, Debug, PartialEq)]
+pub struct Text<A: Actor = ActorId> {
+    characters: Seq<A, char>,
+}
+
+impl<A: Actor> Default for Text<A> {
+    fn default() -> Self {
+        Self { characters: Seq::default() }
+    }
+}
+
+dot_store!(Text<A: Actor> by A { characters: Seq<A, char> });
+store_bytes!(Text<A: ActorBytes> by A, "text" { characters: Seq<A, char> });
+
+impl<A: Actor> std::fmt::Display for Text<A> {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let mut text = String::with_capacity(self.len());
+        self.characters.slices().for_each(|run| text.extend(run));
+        f.write_str(&text)
+    }
+}
+
+impl<A: Actor> Text<A> {
+    /// Returns the number of characters.
+    #[must_use]
+    pub fn len(&self) -> usize {
+        self.characters.len()
+    }
+
+    /// Returns whether the text is empty.
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        self.characters.is_empty()
+    }
+
+    /// Returns the characters in a range of indexes, clamped to the text. O(log n + characters).
+    #[must_use]
+    pub fn slice(&self, indexes: impl RangeBounds<usize>) -> String {
+        self.characters.range(indexes).collect()
+    }
+
+    /// Returns the length in a unit. O(n).
+    #[must_use]
+    pub fn len_in(&self, unit: Unit) -> usize {
+        self.characters.iter().map(|character| unit.of(*character)).sum()
+    }
+
+    /// Converts an index from one unit to another, or returns `None` if it is inside a character or past the end.
+    /// O(index).
+    #[must_use]
+    pub fn convert(&self, index: usize, from: Unit, to: Unit) -> Option<usize> {
+        from.convert(index, to, self.characters.slices())
+    }
+
+    /// Returns a cursor at an index. See [`Seq::cursor`].
+    #[must_use]
+    pub fn cursor(&self, index: usize, bias: Bias) -> Option<TextCursor<A>> {
+        self.characters.cursor(index, bias)
+    }
+
+    /// Returns the current index of a cursor. See [`Seq::index_of`].
+    #[must_use]
+    pub fn index_of(&self, cursor: &TextCursor<A>) -> Option<usize> {
+        self.characters.index_of(cursor)
+    }
+
+    /// Returns the underlying sequence.
+    #[must_use]
+    pub fn characters(&self) -> &Seq<A, char> {
+        &self.characters
+    }
+}
+
+impl<A: Actor> Edit<'_, Text<A>> {
+    /// Inserts text before the character at `index`, or at the end. See [`Edit::<Seq<A, T>>::insert`].
+    ///
+    /// # Errors
+    /// Those of a sequence's insert.
+    pub fn insert(&mut self, index: usize, text: &str) -> Result<(), Error<A>> {
+        self.characters().insert(index, text.chars())
+    }
+
+    /// Appends text.
+    ///
+    /// # Errors
+    /// Those of [`Self::insert`].
+    pub fn push(&mut self, text: &str) -> Result<(), Error<A>> {
+        let end = self.characters().len();
+        self.insert(end, text)
+    }
+
+    /// Removes the characters in a range of indexes.
+    ///
+    /// # Errors
+    /// [`Error::OutOfRange`] or [`Error::Stale`], as for a sequence.
+    pub fn remove(&mut self, indexes: Range<usize>) -> Result<(), Error<A>> {
+        self.characters().remove(indexes)
+    }
+
+    /// Replaces a range, given in any unit, with other text. O(range's end) unless the unit is [`Unit::Char`].
+    ///
+    /// ```
+    /// use crdt::prelude::*;
+    /// let mut note = Durable::<Text, _>::in_memory();
+    /// note.edit(|note| note.push("a 🦀 walks"))?;
+    /// note.edit(|note| note.splice(Unit::Utf16, 5..10, "runs"))?;
+    /// assert_eq!(note.to_string(), "a 🦀 runs");
+    /// assert!(note.edit(|note| note.splice(Unit::Utf16, 3..3, "half")).is_err());
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
+    ///
+    /// # Errors
+    /// [`Error::OutOfRange`] if an end of the range is inside a character, and those of [`Self::insert`] and
+    /// [`Self::remove`].
+    pub fn splice(&mut self, unit: Unit, range: Range<usize>, text: &str) -> Result<(), Error<A>> {
+        let range = if unit == Unit::Char { range } else { self.in_characters(unit, range)? };
+        let start = range.start;
+        self.remove(range)?;
+        if text.is_empty() { Ok(()) } else { self.or_fail_all(|it| it.insert(start, text)) }
+    }
+
+    fn in_characters(&mut self, unit: Unit, range: Range<usize>) -> Result<Range<usize>, Error<A>> {
+        // No character is shorter than one unit.
+        let head = self.characters().values(..range.start.max(range.end));
+        let mut convert = |index: usize| {
+            unit.convert(index, Unit::Char, std::iter::once(head.as_slice())).ok_or_else(|| {
+                let len = self.characters().values(..).into_iter().map(|character| unit.of(character)).sum();
+                Error::OutOfRange { index, len }
+            })
+        };
+        Ok(convert(range.start)?..convert(range.end)?)
+    }
+
+    /// Returns the current characters in a range of indexes, clamped to the text.
+    pub fn slice(&mut self, indexes: impl RangeBounds<usize>) -> String {
+        self.characters().values(indexes).into_iter().collect()
+    }
+
+    /// Returns the number of characters, including this edit's changes.
+    pub fn len(&mut self) -> usize {
+        self.characters().len()
+    }
+
+    /// Returns whether it is empty.
+    pub fn is_empty(&mut self) -> bool {
+        self.len() == 0
+    }
+
+    fn characters(&mut self) -> Edit<'_, Seq<A, char>> {
+        self.field(|text| &text.characters, |text| &mut text.characters)
+    }
+}

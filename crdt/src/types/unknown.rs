@@ -1,0 +1,225 @@
+//! The fields of a derived struct that this version of an app does not know.
+//!
+//! Their [tagged encoding](crate::bytes::tagged) gives their structure, and that is all that merging, removing and
+//! compacting need. They are held as such structures, with keys and payloads as bytes.
+
+use causal::{Actor, ActorBytes, ActorId, CausalContext, DecodeError, DotFun, Reader, Reason};
+
+use crate::bytes::tagged::{BOX, EMPTY, FIELDS, FieldId, ITEMS, MAP, NUMBER, OPAQUE, VALUES, VARINTS};
+use crate::kernel::store::Removal;
+use crate::kernel::undo::Renames;
+use crate::types::bytes::read_box;
+use crate::{
+    Boxed, Contribution, DotMap, DotStore, Edit, Error, Held, Seq, StoreBytes, StoreReader, StoreWriter, dot_store,
+};
+
+/// The fields of a [derived](crate::Crdt) struct that other versions of the app have. Every such struct has one field of
+/// this type. They are saved, merged and passed on, and removed with their struct.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Unknown<A: Actor = ActorId> {
+    fields: Boxed<DotMap<FieldId, Any<A>>>,
+}
+
+/// A store of any type. It uses one of its parts, unless a peer is faulty.
+#[derive(Clone, Debug, PartialEq)]
+struct Any<A: Actor> {
+    values: DotFun<A, Held<Vec<u8>>>,
+    number: DotFun<A, Contribution<A>>,
+    map: Boxed<DotMap<Vec<u8>, Any<A>>>,
+    inner: Boxed<Any<A>>,
+    varints: Boxed<Seq<A, u64>>,
+    items: Boxed<Seq<A, Vec<u8>>>,
+    fields: Unknown<A>,
+}
+
+impl<A: Actor> Default for Unknown<A> {
+    fn default() -> Self {
+        Self { fields: Boxed::default() }
+    }
+}
+
+impl<A: Actor> Default for Any<A> {
+    fn default() -> Self {
+        let (values, number, fields) = Default::default();
+        let (map, inner, varints, items) = Default::default();
+        Self { values, number, map, inner, varints, items, fields }
+    }
+}
+
+dot_store!(Any<A: Actor> by A {
+    values: DotFun<A, Held<Vec<u8>>>,
+    number: DotFun<A, Contribution<A>>,
+    map: Boxed<DotMap<Vec<u8>, Any<A>>>,
+    inner: Boxed<Any<A>>,
+    varints: Boxed<Seq<A, u64>>,
+    items: Boxed<Seq<A, Vec<u8>>>,
+    fields: Unknown<A>,
+});
+
+impl<A: Actor> Unknown<A> {
+    /// Returns the names of the unknown fields that have contents.
+    pub fn names(&self) -> impl Iterator<Item = String> + '_ {
+        self.iter().filter(|(_, any)| any.shows()).map(|(id, _)| String::from_utf8_lossy(&id.name).into_owned())
+    }
+
+    fn iter(&self) -> impl Iterator<Item = (&FieldId, &Any<A>)> {
+        self.fields.store().into_iter().flat_map(DotMap::iter)
+    }
+
+    fn get(&self, id: &FieldId) -> Option<&Any<A>> {
+        self.fields.store()?.get(id)
+    }
+
+    /// Descends into the fields. Their boxes are not the app's, so they do not count as depth.
+    fn inside<'e>(place: &'e mut Edit<'_, Self>) -> Edit<'e, Boxed<DotMap<FieldId, Any<A>>>> {
+        Edit { depth: 0, ..place.field(|it| &it.fields, |it| &mut it.fields) }
+    }
+}
+
+/// A delta names a struct, not its fields: like those of a known struct, all of them take part in its merge.
+impl<A: Actor> DotStore for Unknown<A> {
+    type Actor = A;
+
+    const HAS_PAYLOADS: bool = true;
+
+    crate::__by_field!({ fields } agrees join group visitors shows copies);
+
+    fn join_delta(&mut self, own: &CausalContext<A>, delta: &Self, theirs: &CausalContext<A>) {
+        if self.fields.store().is_some() {
+            let nothing = Any::default();
+            self.fields.joined(|fields| {
+                fields.retain(|id, any| {
+                    if delta.get(id).is_none() {
+                        any.join_delta(own, &nothing, theirs);
+                    }
+                    !any.is_bottom()
+                });
+            });
+        }
+        self.fields.join_delta(own, &delta.fields, theirs);
+    }
+
+    fn clear(place: &mut Edit<'_, Self>) -> Result<(), Error<A>> {
+        Self::inside(place).clear()
+    }
+
+    fn removed_by(&self, delta: &Self, removal: &Removal<A>) -> Self {
+        let nothing = Any::default();
+        let removed =
+            self.iter().map(|(id, any)| (id.clone(), any.removed_by(delta.get(id).unwrap_or(&nothing), removal)));
+        let removed: DotMap<FieldId, Any<A>> = removed.filter(|(_, any)| !any.is_bottom()).collect();
+        Self { fields: if removed.is_empty() { Boxed::default() } else { Boxed::of(removed) } }
+    }
+
+    fn revert(place: &mut Edit<'_, Self>, step: [&Self; 2], renames: &mut Renames<A>) -> Result<(), Error<A>> {
+        Boxed::revert(&mut Self::inside(place), step.map(|it| &it.fields), renames)
+    }
+}
+
+/// A known field to write: its name, the hash of its type, and its encoder.
+type Known<'a, A> = (&'a str, [u8; 3], &'a dyn Fn(&mut StoreWriter<A>));
+
+/// The encoding of derived structs.
+#[doc(hidden)]
+impl<A: ActorBytes> Unknown<A> {
+    /// Writes a struct's known fields, given by ascending name, and these among them.
+    pub fn write_with(&self, known: &[Known<'_, A>], to: &mut StoreWriter<A>) {
+        to.fields(|to| self.write_list(known, to));
+    }
+
+    fn write_list(&self, known: &[Known<'_, A>], to: &mut StoreWriter<A>) {
+        let mut unknown = self.iter().peekable();
+        for (name, kind, write) in known {
+            while let Some((id, any)) = unknown.next_if(|(id, _)| *id.name < *name.as_bytes()) {
+                to.field(&id.name, id.kind, |to| any.write(to));
+            }
+            to.field(name.as_bytes(), *kind, write);
+        }
+        unknown.for_each(|(id, any)| to.field(&id.name, id.kind, |to| any.write(to)));
+    }
+
+    /// Reads a struct. `known` gets each field's name, and returns `None` unless it reads the field.
+    pub fn read_with<'a>(
+        from: &mut StoreReader<'a, A>,
+        known: impl FnMut(&mut StoreReader<'a, A>, &[u8], &FieldId) -> Option<Result<(), DecodeError>>,
+    ) -> Result<Self, DecodeError> {
+        from.tagged(FIELDS, |from| Self::read_list(from, known))
+    }
+
+    fn read_list<'a>(
+        from: &mut StoreReader<'a, A>,
+        mut known: impl FnMut(&mut StoreReader<'a, A>, &[u8], &FieldId) -> Option<Result<(), DecodeError>>,
+    ) -> Result<Self, DecodeError> {
+        let mut unknown = Self::default();
+        from.field_list(|from, id| {
+            known(from, &id.name, id)
+                .unwrap_or_else(|| Any::read(from).map(|any| *unknown.fields.store_mut().touch(id.clone()) = any))
+        })?;
+        Ok(unknown)
+    }
+}
+
+impl<A: ActorBytes> Any<A> {
+    fn write(&self, to: &mut StoreWriter<A>) {
+        let map = self.map.store().filter(|map| !map.is_empty());
+        let varints = self.varints.store().filter(|it| !it.is_bottom());
+        let items = self.items.store().filter(|it| !it.is_bottom());
+        let parts = [
+            (VALUES, !self.values.is_empty()),
+            (NUMBER, !self.number.is_empty()),
+            (MAP, map.is_some()),
+            (BOX, self.inner.store().is_some()),
+            (VARINTS, varints.is_some()),
+            (ITEMS, items.is_some()),
+        ];
+        let tag = parts.into_iter().filter(|(_, is_used)| *is_used).fold(EMPTY, |all, (tag, _)| all | tag);
+        let start = to.position();
+        to.byte(tag);
+        Some(&self.values).filter(|it| !it.is_empty()).into_iter().for_each(|it| it.write(to));
+        Some(&self.number).filter(|it| !it.is_empty()).into_iter().for_each(|it| it.write(to));
+        map.into_iter()
+            .for_each(|map| to.map_entries(map.iter().map(|(key, any)| (key.clone(), any)).collect(), Self::write));
+        self.inner.store().into_iter().for_each(|it| it.write(to));
+        varints.into_iter().for_each(|it| it.write(to));
+        items.into_iter().for_each(|it| it.write(to));
+        to.end_fields(start, |to| self.fields.write_list(&[], to));
+    }
+
+    fn read(from: &mut StoreReader<'_, A>) -> Result<Self, DecodeError> {
+        let (tag, mut any) = (from.byte()?, Self::default());
+        if tag & OPAQUE > 0 {
+            return Err(from.refuse(Reason::OtherKind(tag)));
+        }
+        any.read_leaves(tag & (VALUES | NUMBER), from)?;
+        if tag & MAP > 0 {
+            let key_of = |key: &mut Reader<'_>| Ok(key.rest().to_vec());
+            any.map = Boxed::of(from.nested(|from| from.map_entries(key_of, Self::read))?.into_iter().collect());
+        }
+        if tag & BOX > 0 {
+            any.inner = from.nested(|from| read_box(from, Self::read))?;
+        }
+        any.read_leaves(tag & (VARINTS | ITEMS), from)?;
+        if tag & FIELDS > 0 {
+            any.fields = from.nested(|from| Unknown::read_list(from, |_, _, _| None))?;
+        }
+        Ok(any)
+    }
+
+    /// Reads parts that hold no other stores. It is apart from the recursion, whose stack frames it would enlarge.
+    #[inline(never)]
+    fn read_leaves(&mut self, tag: u8, from: &mut StoreReader<'_, A>) -> Result<(), DecodeError> {
+        if tag & VALUES > 0 {
+            self.values = DotFun::read(from)?;
+        }
+        if tag & NUMBER > 0 {
+            self.number = DotFun::read(from)?;
+        }
+        if tag & VARINTS > 0 {
+            self.varints = Boxed::of(Seq::read(from)?);
+        }
+        if tag & ITEMS > 0 {
+            self.items = Boxed::of(Seq::read(from)?);
+        }
+        Ok(())
+    }
+}
