@@ -1,5 +1,6 @@
 //! The project's chores. Run them with `cargo xtask`.
 
+mod package;
 mod shell;
 mod tools;
 
@@ -11,6 +12,8 @@ const USAGE: &str = "usage: cargo xtask TASK
 
   lint           check the format, the lints and the documentation
   install        install what lint and long need
+  package        build the dotted-* packages in target/packages, without publishing them
+  outside        build an app and install the server outside the checkout, from those packages and from git
   long [FILTER]  run the long tier of tests, or those of its #[ignore] tests whose names contain FILTER";
 
 /// The simulator's runs: about a thousand seeds of 60 virtual seconds, and a hundred near the limits of lengths.
@@ -33,6 +36,8 @@ fn main() -> ExitCode {
     let outcome = match arguments.iter().map(String::as_str).collect::<Vec<_>>()[..] {
         ["lint"] => lint(),
         ["install"] => tools::install_linters().and_then(|()| tools::install_for_tests()),
+        ["package"] => package::package(),
+        ["outside"] => package::try_outside(),
         ["long"] => long(),
         ["long", filter] if !filter.starts_with('-') => ignored_tests(filter),
         _ => Err(USAGE.into()),
@@ -45,6 +50,7 @@ fn lint() -> Outcome {
     run(&mut command("cargo fmt --all --check"))?;
     run(&mut command("cargo clippy --workspace --all-targets --all-features -- -D warnings"))?;
     run(&mut command("cargo check -p causal --no-default-features"))?;
+    run(&mut command("cargo check -p crdt --no-default-features"))?;
     run(&mut command("cargo build --manifest-path causal/tests/no_std/Cargo.toml --target-dir target/no_std"))?;
     run(command("cargo doc --workspace --no-deps --all-features").env("RUSTDOCFLAGS", "-D warnings"))?;
     run(&mut command("python3 causal/format/reference.py --check"))?;
@@ -59,6 +65,7 @@ fn ignored_tests(filter: &str) -> Outcome {
 
 fn long() -> Outcome {
     ignored_tests("")?;
+    package::try_outside()?;
     // The quick tier runs these too, for a shorter time.
     run(command(TEST)
         .args(["mutated_bytes_are_refused", "no_flipped_bit", "every_reply_is"])

@@ -1,0 +1,136 @@
+//! Builds the `dotted-*` packages, and tries them and the git repository from outside the checkout.
+//!
+//! The crates' own names are taken on the public registry, and git and path dependencies rely on them. So the packages are
+//! made from a copy of the sources with other package names and the same library names.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::Stdio;
+use std::time::Duration;
+
+use crate::shell::{Outcome, command, in_root, run};
+
+/// Each crate's folder, its name, and the name of its package.
+const CRATES: [(&str, &str, &str); 5] = [
+    ("causal", "causal", "dotted-causal"),
+    ("crdt/derive", "crdt-derive", "dotted-crdt-derive"),
+    ("crdt", "crdt", "dotted-crdt"),
+    ("replica", "replica", "dotted-replica"),
+    ("server", "server", "dotted"),
+];
+const VERSION: &str = env!("CARGO_PKG_VERSION");
+
+/// Tests, benchmarks and examples need the other crates of the checkout, so a package has none.
+const LEFT_OUT: [&str; 4] = ["dev-dependencies]", "[test]]", "[bench]]", "[example]]"];
+
+/// Creates an empty folder.
+fn fresh(folder: PathBuf) -> Outcome<PathBuf> {
+    if folder.exists() {
+        fs::remove_dir_all(&folder)?;
+    }
+    fs::create_dir_all(&folder)?;
+    Ok(folder)
+}
+
+/// Returns a crate's manifest under its package's name.
+fn renamed(manifest: &str, name: &str, package: &str) -> String {
+    let tables: Vec<&str> =
+        manifest.split("\n[").filter(|table| !LEFT_OUT.iter().any(|it| table.starts_with(it))).collect();
+    let manifest = tables.join("\n[").replacen(&format!("name = \"{name}\""), &format!("name = \"{package}\""), 1);
+    let library = format!("[lib]\nname = \"{}\"\n", name.replace('-', "_"));
+    if manifest.contains("[lib]\n") { manifest.replace("[lib]\n", &library) } else { format!("{manifest}\n{library}") }
+}
+
+/// Builds the packages in `target/packages`.
+pub(crate) fn package() -> Outcome {
+    let packages = fresh(in_root("target/packages"))?;
+    let stage = fresh(packages.join("source"))?;
+    let mut workspace = fs::read_to_string(in_root("Cargo.toml"))?.replace(", \"tests\", \"xtask\"]", "]");
+    for (folder, name, package) in CRATES {
+        let (from, to) = (in_root(folder), stage.join(folder));
+        fs::create_dir_all(&to)?;
+        let own = ["src", "build.rs", "README.md", "FORMAT.md"].map(|file| from.join(file));
+        let shared = ["README.md", "LICENSE-MIT", "LICENSE-APACHE"].map(in_root);
+        // A crate's own README replaces the project's.
+        run(command("cp").args(shared).arg(&to))?;
+        run(command("cp -R").args(own.iter().filter(|file| file.exists())).arg(&to))?;
+        fs::write(to.join("Cargo.toml"), renamed(&fs::read_to_string(from.join("Cargo.toml"))?, name, package))?;
+        let path = format!("{name} = {{ path = \"{folder}\"");
+        workspace = workspace.replace(&path, &format!("{path}, package = \"{package}\", version = \"{VERSION}\""));
+    }
+    fs::write(stage.join("Cargo.toml"), workspace.replace("publish = false", "publish = true"))?;
+    fs::copy(in_root("Cargo.lock"), stage.join("Cargo.lock"))?;
+    run(command("cargo package --quiet --workspace --no-verify --allow-dirty --target-dir target").current_dir(&stage))?;
+    for (_, _, package) in CRATES {
+        let file = format!("{package}-{VERSION}.crate");
+        fs::rename(stage.join("target/package").join(&file), packages.join(&file))?;
+        println!("{}", packages.join(file).display());
+    }
+    Ok(fs::remove_dir_all(stage)?)
+}
+
+/// Builds and runs an app, and installs and runs the server: from the packages, and from a git URL of the last commit.
+pub(crate) fn try_outside() -> Outcome {
+    package()?;
+    let outside = fresh(std::env::temp_dir().join(format!("dotted-outside-{}", std::process::id())))?;
+    let mut patches = "[patch.crates-io]\n".to_owned();
+    for (_, _, package) in CRATES {
+        run(command("tar -xzf")
+            .arg(in_root(&format!("target/packages/{package}-{VERSION}.crate")))
+            .current_dir(&outside))?;
+        let unpacked = outside.join(format!("{package}-{VERSION}"));
+        if let Some(missing) =
+            ["README.md", "LICENSE-MIT", "LICENSE-APACHE"].iter().find(|it| !unpacked.join(it).exists())
+        {
+            return Err(format!("{package} lacks {missing}").into());
+        }
+        patches += &format!("{package} = {{ path = {unpacked:?} }}\n");
+    }
+    // The patches stand in for the registry.
+    let (config, url) = (outside.join("patches.toml"), format!("file://{}", in_root("").display()));
+    fs::write(&config, patches)?;
+    let (config, server) =
+        (config.display().to_string(), outside.join(format!("dotted-{VERSION}")).display().to_string());
+    let of_packages = format!("dotted-crdt = \"{VERSION}\"\ndotted-replica = \"{VERSION}\"");
+    let of_git = format!("crdt = {{ git = {url:?} }}\nreplica = {{ git = {url:?} }}");
+    try_source(&outside.join("packages"), &of_packages, &["--config", &config], &["--path", &server])?;
+    try_source(&outside.join("git"), &of_git, &[], &["--locked", "--git", &url, "server"])?;
+    Ok(fs::remove_dir_all(outside)?)
+}
+
+/// Runs the first example of `crdt`'s README with these dependencies, and the server from this source.
+fn try_source(folder: &Path, dependencies: &str, flags: &[&str], server: &[&str]) -> Outcome {
+    let cargo = |line: &str| {
+        let mut cargo = command(line);
+        // All builds share their dependencies, without optimization.
+        let settings = [("CARGO_PROFILE_DEV_OPT_LEVEL", "0"), ("CARGO_PROFILE_DEV_DEBUG", "false")];
+        cargo.args(flags).envs(settings).env("CARGO_TARGET_DIR", in_root("target/outside")).current_dir(folder);
+        cargo
+    };
+    let readme = fs::read_to_string(in_root("crdt/README.md"))?;
+    let example =
+        readme.split("```").nth(1).and_then(|it| it.strip_prefix("rust")).ok_or("the README has no example")?;
+    fs::create_dir_all(folder.join("src"))?;
+    fs::write(folder.join("src/main.rs"), format!("{example}\nconst _: u64 = replica::TICK_MS;\n"))?;
+    let manifest =
+        format!("[package]\nname = \"app\"\nedition = \"2024\"\n[dependencies]\ntempfile = \"3\"\n{dependencies}\n");
+    fs::write(folder.join("Cargo.toml"), manifest)?;
+    run(&mut cargo("cargo run --quiet"))?;
+    run(cargo("cargo install --quiet --debug --root .").args(server))?;
+    serve_and_ask(folder)
+}
+
+/// Starts the installed server, and checks it with its own `status` tool.
+fn serve_and_ask(folder: &Path) -> Outcome {
+    let address = std::net::TcpListener::bind("127.0.0.1:0")?.local_addr()?.to_string();
+    let dotted = || std::process::Command::new(folder.join("bin/dotted"));
+    let mut serve = dotted();
+    serve.args(["serve", "--listen", &address, "--peer-listen", "127.0.0.1:0", "--data"]).arg(folder.join("data"));
+    let mut server = serve.stderr(Stdio::null()).spawn()?;
+    let is_up = (0..150).any(|_| {
+        std::thread::sleep(Duration::from_millis(200));
+        dotted().args(["status", "--node", &address]).output().is_ok_and(|output| output.status.success())
+    });
+    server.kill().and_then(|()| server.wait())?;
+    if is_up { Ok(()) } else { Err(format!("the server installed in {} does not answer", folder.display()).into()) }
+}
