@@ -1,7 +1,7 @@
 //! Macros that implement [`DotStore`](crate::DotStore) for a struct, field by field.
 
-/// Implements [`DotStore`] field by field for a struct of dot stores. A struct with one field is a newtype.
-/// `#[derive(Crdt)]` is shorter, and its structs can gain and lose fields.
+/// Implements [`DotStore`](crate::DotStore) field by field for a struct of dot stores. A struct with one field is a
+/// newtype. `#[derive(Crdt)]` is shorter, and its structs can gain and lose fields.
 ///
 /// ```
 /// use causal::{Actor, DotFun, Minter};
