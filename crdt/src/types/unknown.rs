@@ -14,7 +14,7 @@ use crate::{
 };
 
 /// The fields of a [derived](crate::Crdt) struct that other versions of the app have. Every such struct has one field of
-/// this type. They are saved, merged and passed on, and removed with their struct.
+/// this type. They are saved, merged and synced, and removed with their struct.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Unknown<A: Actor = ActorId> {
     fields: Boxed<DotMap<FieldId, Any<A>>>,

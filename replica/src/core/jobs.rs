@@ -19,7 +19,7 @@ use crate::operation::Failure;
 use crate::partition::Partition;
 use crate::store::{Batch, BatchSeq, Edits, Store, Txn};
 
-/// What a core does with a job's result, given whether it was committed.
+/// The continuation of a job. Its last argument says whether the result was committed.
 type Sequel = Box<dyn FnOnce(&mut Core, &mut Step<'_>, bool) + Send>;
 
 /// Work on a partition. It returns its sequel, and whether it succeeded.

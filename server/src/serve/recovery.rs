@@ -31,7 +31,7 @@ pub(crate) struct Opened {
     pub(crate) members: Option<Members>,
     pub(crate) decisions: Decisions,
     pub(crate) records: Arc<dyn Engine>,
-    /// The same records, unless they are in memory.
+    /// The records with their write-ahead log. `None` for the in-memory engine.
     pub(crate) log: Option<Arc<Logged>>,
     /// `None` for an in-memory node.
     pub(crate) node_file: Option<NodeFile>,

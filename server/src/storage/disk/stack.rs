@@ -11,7 +11,7 @@ use crate::storage::generation::{self, Direction, Generation, Span};
 const PREFIX_FROM_CELLS: u64 = 1_024;
 const PREFIX_FROM_KEYS: u64 = 32;
 
-/// What a batch may remove by prefix.
+/// The kinds of prefix removal that are allowed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum PrefixRemovals {
     None,

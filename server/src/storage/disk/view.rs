@@ -109,7 +109,7 @@ pub struct DiskView {
     /// The disk thread's last request for a checkpoint that was followed.
     followed: u64,
     budget_bytes: usize,
-    /// What batches may remove by prefix.
+    /// The kinds of prefix removal that batches may use.
     pub(crate) removals: PrefixRemovals,
     ranges: RefCell<RangeCache>,
 }

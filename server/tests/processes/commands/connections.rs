@@ -111,8 +111,7 @@ fn who_has_waited_longest_is_served_first() {
     }
     client.run("RPUSH jobs a b c d e f g h");
     let given: String = workers.iter_mut().map(|worker| worker.receive_text().replace("jobs\n", "")).collect();
-    // Elements that are pushed together go to the first waiters in any order.
-    assert!(given.len() == 8 && ('a'..='h').all(|job| given.contains(job)), "{given}");
+    assert!(given.starts_with('a') && given.len() == 8, "{given}");
     client.run("ZADD jobs 1 m");
     assert_eq!(ranked.receive_text(), "jobs\nm\n1");
 }
