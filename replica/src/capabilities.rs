@@ -60,6 +60,14 @@ impl Capabilities {
     pub const LABELS: Self = Self(131_072);
     /// Reads frames that carry all messages of a turn.
     pub const TURNS: Self = Self(262_144);
+    /// Counts and clears the keys of each [`Namespace`](crate::Namespace).
+    pub const NAMESPACES: Self = Self(524_288);
+    /// Expires hash fields by their own TTLs.
+    pub const FIELD_TTLS: Self = Self(1_048_576);
+    /// Its application places the keys of a bucket in one slot on request.
+    pub const SLOT_BUCKETS: Self = Self(2_097_152);
+    /// Its application keeps the state of a stream in a cell among the entries.
+    pub const STREAM_STATE: Self = Self(4_194_304);
     /// All capabilities of this build.
     pub const OURS: Self = Self(
         Self::READS_WITH_DIGEST.0
@@ -80,7 +88,11 @@ impl Capabilities {
             | Self::LONG_NAMES.0
             | Self::WHOLE_COPIES.0
             | Self::LABELS.0
-            | Self::TURNS.0,
+            | Self::TURNS.0
+            | Self::NAMESPACES.0
+            | Self::FIELD_TTLS.0
+            | Self::SLOT_BUCKETS.0
+            | Self::STREAM_STATE.0,
     );
 
     /// Returns whether the set contains all of `wanted`.
@@ -132,6 +144,14 @@ impl Message {
             Message::WhoMayOwn(_) | Message::MayOwn(..) => Capabilities::FORMERS,
             Message::Forward(_, request) if request.operation == Operation::ExplainStored => Capabilities::STORED,
             Message::Forward(_, request) if request.operation == Operation::Weigh => Capabilities::WEIGHTS,
+            Message::Forward(_, request) | Message::ForwardWrite(_, request)
+                if matches!(
+                    request.operation,
+                    Operation::Census { .. } | Operation::Write(Write::ClearNamespace(_))
+                ) =>
+            {
+                Capabilities::NAMESPACES
+            }
             _ => Capabilities::default(),
         };
         theirs.has(needed).then_some(Cow::Borrowed(self))
@@ -160,7 +180,7 @@ impl Message {
             | Write::RemoveObserved(id, _)
             | Write::Increment(id, _)
             | Write::IncrementBy(id, _) => id.name.len(),
-            Write::Set(_) | Write::RemoveKey | Write::Clear | Write::Call(_) => 0,
+            Write::Set(_) | Write::RemoveKey | Write::Clear | Write::ClearNamespace(_) | Write::Call(_) => 0,
         };
         match self {
             Message::Forward(_, request) | Message::ForwardRead(_, request, _) | Message::ForwardWrite(_, request) => {

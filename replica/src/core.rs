@@ -4,7 +4,9 @@ mod active_expiry;
 mod anti_entropy;
 mod clock;
 mod coordinate;
+mod cross_partition;
 mod durability;
+mod eviction;
 mod in_flight;
 mod interface;
 mod jobs;
@@ -45,6 +47,8 @@ use crate::store::{Batch, BatchSeq, Edits, Store};
 pub use crate::operation::RequestId;
 pub use crate::partition::inspect::Contents;
 pub use coordinate::HedgeCount;
+pub use cross_partition::{CrossCall, CrossJob, CrossJobResult, Crossed};
+pub use eviction::Usage;
 pub use interface::{
     Action, Durability, Event, HintStats, LAST_WORDS_MS, MergeReport, Now, RetryPolicy, Settings, TICK_MS,
 };
@@ -104,6 +108,8 @@ pub struct Core {
     handled_ms: u64,
     formers: PreviousOwners,
     logs_are_too_large: bool,
+    /// The sum over the partitions. Each tick recomputes it.
+    usage: Usage,
     procedures: Arc<dyn Procedures>,
 }
 
@@ -166,6 +172,7 @@ impl Core {
             handled_ms: 0,
             formers,
             logs_are_too_large: false,
+            usage: Usage::default(),
             amnesia: false,
             procedures: Arc::new(NoProcedures),
         })
@@ -326,6 +333,7 @@ impl Core {
             self.bound_logs(step);
         }
         self.scrub(step);
+        self.measure();
     }
 
     fn ticket(&mut self) -> Ticket {

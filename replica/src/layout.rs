@@ -255,6 +255,13 @@ impl View {
         Self::with_replicas(me, members, alive, |_| None)
     }
 
+    /// Returns whether this node is the only member of its cluster, and owns all data.
+    #[must_use]
+    pub fn is_alone(&self) -> bool {
+        let first = &self.replicas[0];
+        first.serving == [self.me] && !self.members.are_yet_to_join() && self.members.current().nth(1).is_none()
+    }
+
     /// Returns the next view. Owners are recomputed only for partitions that may have changed.
     #[must_use]
     pub fn followed_by(&self, members: Members, alive: BTreeSet<NodeId>) -> Self {

@@ -91,8 +91,9 @@ pub use cluster_metadata::{
 };
 pub use context::{Context, MAX_RUN_EVENTS};
 pub use core::{
-    Action, Contents, Core, Durability, Event, HedgeCount, HintStats, Job, JobOutcome, JobResult, LAST_WORDS_MS,
-    MergeReport, Now, ReadBudget, RequestId, Reservation, RetryPolicy, Settings, TICK_MS,
+    Action, Contents, Core, CrossCall, CrossJob, CrossJobResult, Crossed, Durability, Event, HedgeCount, HintStats,
+    Job, JobOutcome, JobResult, LAST_WORDS_MS, MergeReport, Now, ReadBudget, RequestId, Reservation, RetryPolicy,
+    Settings, TICK_MS, Usage,
 };
 pub use coverage::Sweep;
 pub use detector::HEARTBEAT_MS;
@@ -108,17 +109,18 @@ pub use layout::{
 pub use message::{
     Change, ClockNote, Compared, Comparison, Cursor, KeyState, Message, MissingKeys, StatedCell, StreamedRange, Ticket,
 };
+pub use model::namespace::Namespace;
 pub use model::place::{CellId, CellKind, Counts, Place};
 pub use model::position::Position;
 pub use operation::{
-    Answer, ByteString, Exposure, Failure, Found, Observed, Operation, OwnerReport, PeerEntropy, Read, Request, Write,
-    Written,
+    Answer, ByteString, Exposure, Failure, Found, KeyCount, Observed, Operation, OwnerReport, PeerEntropy, Read,
+    Request, Write, Written,
 };
 pub use partition::procedure::{Mapped, NoProcedures, Procedures};
-pub use partition::{Keys, MergeNote, Noted, Start, VisitCell, WriteNote, introduce_anew};
+pub use partition::{Keys, Locate, MergeNote, Noted, Start, VisitCell, WriteNote, introduce_anew};
 pub use placement::{MAX_CAPACITY, MAX_ZONE_BYTES, Move, Owners, Plan, Role, plan};
 pub use quorum::{AckLevel, Holder, Part, Quorum, QuorumKind, Receipt};
-pub use record::{CellState, KeyHash, LOG_KEY_BYTES, NEVER};
+pub use record::{CellState, KeyHash, LOG_KEY_BYTES, NEVER, partition_of_record};
 pub use residual::Residual;
 pub use store::{Batch, BatchSeq, MemoryStore, Store, Visit, merge_scan, prefix_end, removed_prefix};
 

@@ -20,6 +20,8 @@
 //! A key exists while it has a present cell of one of the first six kinds. Concurrent writes can give it several of
 //! them; it keeps all and shows the first in this order.
 //!
+//! Keys are grouped in [namespaces](namespace::Namespace), which a marker at the start of the stored key selects.
+//!
 //! # Order
 //!
 //! Cells are stored in name order. A list element's name is a [`Position`](position::Position) that sorts between its
@@ -31,7 +33,9 @@
 //!
 //! The `Deadline` cell holds a key's TTLs. Each sibling of a string has its own. The rest of the key shares one, which
 //! expires the entries written before the expiry time; of concurrent TTLs the longest wins. Reads hide expired entries
-//! (`partition::expiry`) until a write or a background sweep removes them.
+//! (`partition::expiry`) until a write or a background sweep removes them. A field may also have TTLs of its own, in its
+//! cell (`partition::field_expiry`).
 
+pub(crate) mod namespace;
 pub(crate) mod place;
 pub(crate) mod position;

@@ -9,9 +9,10 @@ use serde::{Deserialize, Serialize};
 use crate::context::Context;
 use crate::error::StoreError;
 use crate::id::{Dot, NodeId, PartitionId, Seen};
+use crate::model::namespace::Namespace;
 use crate::model::place::{CellId, CellKind, Counts};
 use crate::quorum::{Part, Quorum, Receipt};
-use crate::record::{CellState, KeyHash};
+use crate::record::{self, CellState, KeyHash};
 use crate::store::prefix_end;
 
 /// A request for one key (or, where the operation has none, for one partition).
@@ -94,6 +95,31 @@ pub enum Operation {
     ExplainStored,
     /// Reports the stored size of the partition at the owner that is asked.
     Weigh,
+    /// Counts the keys of each [`Namespace`]. [`Answer::census`] reads the result.
+    Census {
+        /// Whether to count the keys with a TTL too. The first such census after a start reads the expiry index.
+        with_ttls: bool,
+    },
+}
+
+/// The keys of one namespace.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct KeyCount {
+    /// The number of keys that have not expired.
+    pub keys: u64,
+    /// The number of those that have a TTL.
+    pub expiring: u64,
+    /// The sum of their remaining TTLs, in milliseconds.
+    pub ttl_ms: u128,
+}
+
+impl std::ops::AddAssign for KeyCount {
+    fn add_assign(&mut self, other: Self) {
+        self.keys = self.keys.saturating_add(other.keys);
+        self.expiring = self.expiring.saturating_add(other.expiring);
+        self.ttl_ms = self.ttl_ms.saturating_add(other.ttl_ms);
+    }
 }
 
 /// A client's causal context for one cell: the dots and counter runs that it has seen.
@@ -141,6 +167,8 @@ pub enum Write {
     Call(ByteString),
     /// Adds to the number in a cell. Both may be any finite number.
     IncrementBy(CellId, Decimal),
+    /// Removes what the coordinator sees of one namespace in the partition.
+    ClearNamespace(Namespace),
 }
 
 impl Write {
@@ -151,6 +179,12 @@ impl Write {
         matches!(self, Set(_) | Put(..) | Add(_) | Remove(..) | RemoveObserved(..) | RemoveKey)
     }
 
+    /// Returns whether the write removes all keys of a partition or of a namespace.
+    #[must_use]
+    pub fn clears(&self) -> bool {
+        matches!(self, Self::Clear | Self::ClearNamespace(_))
+    }
+
     /// The total length of the write's values, members and field names.
     pub(crate) fn size_bytes(&self) -> usize {
         match self {
@@ -159,7 +193,8 @@ impl Write {
             Self::PutObserved(_, all, _) | Self::PutIfCurrent(_, all, _) | Self::Add(all) | Self::Remove(_, all) => {
                 all.iter().map(|one| one.0.len()).sum()
             }
-            Self::Increment(..) | Self::IncrementBy(..) | Self::RemoveObserved(..) | Self::RemoveKey | Self::Clear => 0,
+            Self::Increment(..) | Self::IncrementBy(..) | Self::RemoveObserved(..) | Self::RemoveKey => 0,
+            Self::Clear | Self::ClearNamespace(_) => 0,
         }
     }
 }
@@ -414,6 +449,28 @@ impl Answer {
             Answer::Page(.., receipt) | Answer::Count(_, receipt) | Answer::Mapped(.., receipt) => Some(receipt),
             _ => None,
         }
+    }
+
+    /// Creates the answer to [`Operation::Census`], given the count of each namespace.
+    #[must_use]
+    pub fn of_census(counts: [KeyCount; Namespace::COUNT], receipt: Receipt) -> Self {
+        let named = Namespace::all().zip(counts).filter(|(_, count)| count.keys > 0);
+        let encoded = |(namespace, count)| ([u8::from(namespace)].into(), record::encode(&count).into());
+        Answer::Mapped(named.map(encoded).collect(), None, receipt)
+    }
+
+    /// Iterates over the namespaces that have keys, in the answer to [`Operation::Census`]. The keys in the answer to
+    /// [`Operation::Count`] count as those of the default namespace.
+    pub fn census(&self) -> impl Iterator<Item = (Namespace, KeyCount)> + '_ {
+        let (named, all) = match self {
+            Answer::Mapped(named, ..) => (&named[..], None),
+            Answer::Count(keys @ 1.., _) => (&[][..], Some(KeyCount { keys: *keys, ..KeyCount::default() })),
+            _ => (&[][..], None),
+        };
+        let decoded = |(name, count): &(ByteString, ByteString)| {
+            Some((Namespace::new(*name.0.first()?)?, record::decode(&count.0).ok()?))
+        };
+        named.iter().filter_map(decoded).chain(all.map(|all| (Namespace::default(), all)))
     }
 
     /// Converts the answer to its wire form.

@@ -245,6 +245,10 @@ impl<'b> Unpacker<'b> {
     }
 
     /// Fails if any bytes are left.
+    pub(crate) fn is_at_end(&self) -> bool {
+        self.rest.is_empty()
+    }
+
     pub(crate) fn end(self) -> Result<(), StoreError> {
         if self.rest.is_empty() { Ok(()) } else { Err(damaged("trailing bytes")) }
     }

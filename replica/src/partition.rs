@@ -14,10 +14,12 @@
 mod actor_table_recovery;
 mod bounds_cache;
 mod cells;
+mod clear;
 mod cursor;
 mod damaged;
 mod expiry;
 mod expiry_index;
+mod field_expiry;
 mod increment;
 pub(crate) mod inspect;
 mod keys;
@@ -30,6 +32,7 @@ mod meter;
 mod noted;
 pub(crate) mod procedure;
 mod rank_index;
+mod reach;
 pub(crate) mod reduced;
 mod removal;
 mod retire;
@@ -38,6 +41,7 @@ mod stream;
 mod sync;
 mod ttl;
 mod verify;
+mod walk;
 mod write;
 mod write_elision;
 
@@ -49,6 +53,8 @@ pub(crate) use merge::Joined;
 pub use merge::MergeNote;
 pub use noted::{Noted, WriteNote};
 pub(crate) use rank_index::Budget;
+pub use reach::Locate;
+pub(crate) use reach::{Span, Spanned};
 pub(crate) use sync::Backlog;
 pub(crate) use write::{Moment, Order, Sweep};
 
@@ -66,7 +72,8 @@ use crate::model::place::Place;
 use crate::pack::{Names, key};
 use crate::partition::bounds_cache::Ends;
 use crate::partition::expiry::Verdicts;
-use crate::partition::expiry_index::Census;
+use crate::partition::expiry_index::{Census, Expiring};
+use crate::partition::field_expiry::DueFields;
 use crate::partition::lag::LagSamples;
 use crate::partition::log::Log;
 use crate::partition::lost::Lost;
@@ -153,6 +160,9 @@ pub(crate) struct Partition {
     orders: RefCell<Orders>,
     /// The keys that have expired and are still stored.
     census: RefCell<Census>,
+    /// The totals of the expiry index, once a census has asked for them.
+    expiring: RefCell<Option<Box<Expiring>>>,
+    due_fields: RefCell<DueFields>,
     /// The approximate size of one answer to a pull or stream request.
     pub(crate) answer_bytes: usize,
     pub(crate) cell_bytes: u64,
@@ -225,6 +235,8 @@ impl Partition {
             strip_due: true,
             next_expiry_ms: Some(0),
             census: RefCell::default(),
+            expiring: RefCell::default(),
+            due_fields: RefCell::default(),
             verdicts: RefCell::default(),
             ends: RefCell::default(),
             orders: RefCell::default(),
@@ -257,8 +269,8 @@ impl Partition {
     pub(crate) fn fork(&mut self) -> Self {
         // Clients may read here while the job runs, so it must not skip writes as unobserved.
         self.show();
-        let census = self.census.take();
-        let copy = Self { census: census.into(), ..self.clone() };
+        let (census, due_fields) = (self.census.take(), self.due_fields.take());
+        let copy = Self { census: census.into(), due_fields: due_fields.into(), ..self.clone() };
         self.orders.swap(&copy.orders);
         copy
     }
@@ -345,7 +357,7 @@ impl Partition {
     }
 
     /// Returns whether this is the cluster's only node, so that no event can arrive from elsewhere.
-    fn is_alone(&self) -> bool {
+    pub(crate) fn is_alone(&self) -> bool {
         self.others.is_empty() && self.roster.runs.len() < 2
     }
 
@@ -441,7 +453,7 @@ impl Partition {
         self.ends.get_mut().clear();
         self.orders.get_mut().forget_touched();
         self.next_expiry_ms = Some(0);
-        self.census.take();
+        self.forget_expiry_caches();
         Ok(())
     }
 
@@ -476,7 +488,11 @@ impl Partition {
     /// Removes every record. Keeps the dot counter, so that no dot is reused if the partition returns.
     pub(crate) fn drop_all(&mut self, txn: &mut Txn<'_>) -> Result<(), StoreError> {
         let tables = [record::keys(self.id), record::cells_of_all(self.id), record::residuals(self.id)];
-        let tables = tables.into_iter().chain([record::names(self.id), record::expiry_index(self.id)]);
+        let tables = tables.into_iter().chain([
+            record::names(self.id),
+            record::expiry_index(self.id),
+            record::field_index(self.id),
+        ]);
         for prefix in tables.chain([DotTable::Log.all(self.id), DotTable::Resets.all(self.id)]) {
             if txn.removes_prefix(&prefix, self.meta.live_keys) {
                 txn.remove_prefix(&prefix);
@@ -496,7 +512,7 @@ impl Partition {
         (self.stability, self.log, self.lost) = (Stability::default(), Log::default(), Lost::default());
         (self.inbound, self.asked) = (None, None);
         self.sums = Sums::default();
-        self.census.take();
+        self.forget_expiry_caches();
         self.ends.get_mut().clear();
         self.orders.get_mut().clear();
         (self.debris, self.incomplete, self.ahead) = (false, false, Context::new());

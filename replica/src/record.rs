@@ -9,6 +9,7 @@
 //! 'R' p:2 node:16 incarnation:4 counter:8         -> Place      where a counter's reset waits to settle
 //! 'X' p:2 h:6 len:4 key [kind:1 name]             -> Place      where a residual waits for the clock
 //! 'E' p:2 at:8 key                                -> nothing    the expiry index
+//! 'T' p:2 at:8 len:4 key field                    -> nothing    the expiry index of hash fields
 //! 'F' p:2                                         -> [NodeId]   previous owners that may still serve, and the placement
 //! ```
 //! Numbers in keys are big-endian. `h` is 48 bits of the key's hash, so that a scan cursor fits in a number. A value is
@@ -23,6 +24,7 @@ use crate::context::Context;
 use crate::digest::hash_of;
 use crate::error::{DAMAGED, StoreError};
 use crate::id::{Cell, Dot, Entry, PartitionId};
+use crate::model::namespace::KeysByNamespace;
 use crate::model::place::{CellId, CellKind, Counts};
 use crate::residual::Residual;
 
@@ -42,6 +44,8 @@ pub(crate) struct Meta {
     pub(crate) minted: u64,
     /// Keys with anything present.
     pub(crate) live_keys: u64,
+    /// Those of them in other namespaces than the default one.
+    pub(crate) namespaced: KeysByNamespace,
     /// The approximate bytes received as a stand-in since the partition was last dropped here.
     pub(crate) standing_bytes: u64,
 }
@@ -73,6 +77,12 @@ impl CellState {
     /// The total length of the values of its siblings.
     pub(crate) fn value_bytes(&self) -> usize {
         self.live.iter().map(|(_, entry)| value_bytes(entry)).sum()
+    }
+
+    /// Returns the expiry time of a hash field's winning value, in Unix milliseconds, if it is after `now_ms`.
+    #[must_use]
+    pub fn field_deadline_ms(&self, now_ms: u64) -> Option<u64> {
+        crdt::rules::Ttls::of_field(&self.live)?.shown_ms(&self.live, now_ms)
     }
 
     /// Returns the expiry time in a [TTL cell](CellKind::Deadline), in Unix milliseconds.
@@ -293,6 +303,35 @@ pub(crate) fn ending_in(record: &[u8]) -> Result<(u64, &[u8]), StoreError> {
         record[3..].split_first_chunk().ok_or_else(|| StoreError("an expiry index entry is damaged".to_owned()))?;
     Ok((u64::from_be_bytes(*at_ms), key))
 }
+
+/// The prefix of the expiry index of hash fields, which is ordered by time.
+pub(crate) fn field_index(partition: PartitionId) -> Vec<u8> {
+    start(b'T', partition)
+}
+
+/// An entry of the expiry index of hash fields.
+pub(crate) fn field_ending(partition: PartitionId, at_ms: u64, key: &[u8], field: &[u8]) -> Vec<u8> {
+    [&field_index(partition), &at_ms.to_be_bytes()[..], &(key.len() as u32).to_be_bytes(), key, field].concat()
+}
+
+/// The expiry time, the key and the field in such an entry.
+pub(crate) fn field_ending_in(record: &[u8]) -> Result<(u64, &[u8], &[u8]), StoreError> {
+    let (at_ms, rest) = ending_in(record)?;
+    let parts =
+        rest.split_first_chunk().and_then(|(len, rest)| rest.split_at_checked(u32::from_be_bytes(*len) as usize));
+    let (key, field) = parts.ok_or_else(|| StoreError("an expiry index entry is damaged".to_owned()))?;
+    Ok((at_ms, key, field))
+}
+
+/// Returns the partition that the key of a record, a prefix of a partition's records, or the key of an edit belongs to.
+#[must_use]
+pub fn partition_of_record(key: &[u8]) -> Option<PartitionId> {
+    let key = key.strip_prefix(PREFIX_REMOVAL).unwrap_or(key);
+    PartitionId::new(u16::from_be_bytes(*key.get(1..)?.first_chunk()?))
+}
+
+/// The start of an edit's key that stands for a prefix removal. It sorts before every record.
+pub(crate) const PREFIX_REMOVAL: &[u8] = b"\0prefix:";
 
 pub(crate) fn hash_in(record: &[u8]) -> KeyHash {
     let mut wide = [0; 8];

@@ -9,7 +9,7 @@ use std::ops::{Bound, ControlFlow};
 use serde::{Deserialize, Serialize};
 
 use crate::error::StoreError;
-use crate::record;
+use crate::record::{self, PREFIX_REMOVAL};
 
 pub(crate) use txn::Txn;
 
@@ -62,9 +62,6 @@ pub trait Store {
         false
     }
 }
-
-/// The start of an edit's key that stands for a prefix removal. It sorts before every record.
-const PREFIX_REMOVAL: &[u8] = b"\0prefix:";
 
 /// Returns the prefix, if the edit with this key removes all records that have one.
 ///

@@ -13,6 +13,7 @@ use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Instant;
 
+use replica::Namespace;
 use tokio::sync::Notify;
 
 use crate::acl::DEFAULT;
@@ -48,6 +49,8 @@ pub struct Client {
     gathered: AtomicI64,
     /// Whether its command is blocked.
     waits: AtomicBool,
+    /// The seconds since it was last active. It is far below 0 while a command is in flight.
+    idle_s: AtomicI64,
 }
 
 /// Marks a client as blocked until dropped.
@@ -75,6 +78,13 @@ struct Now {
     made_with: [String; 2],
     /// With tracking on, the id of the client that receives its invalidations; 0 is itself.
     redirect: Option<u64>,
+    database: Namespace,
+    /// The file descriptor of its TCP socket; `None` for a Unix socket.
+    socket: Option<i32>,
+    /// The bytes of unread input, of room for more, of queued commands and of unsent replies.
+    buffers: [usize; 4],
+    watched: usize,
+    commands: u64,
 }
 
 impl Client {
@@ -95,6 +105,11 @@ impl Client {
             role: "",
             made_with,
             redirect: None,
+            database: Namespace::default(),
+            socket: Some(-1),
+            buffers: [0; 4],
+            watched: 0,
+            commands: 0,
         };
         Self {
             id,
@@ -110,6 +125,7 @@ impl Client {
             is_leaving: AtomicBool::new(false),
             gathered: AtomicI64::new(-1),
             waits: AtomicBool::new(false),
+            idle_s: AtomicI64::new(0),
         }
     }
 
@@ -132,6 +148,28 @@ impl Client {
         self.gathered.store(commands.map_or(-1, |commands| commands as i64), Ordering::Relaxed);
     }
 
+    /// Restarts the idle time. It does not run while a command is in flight.
+    pub(crate) fn note_activity(&self, is_in_flight: bool) {
+        self.idle_s.store(if is_in_flight { i64::MIN } else { 0 }, Ordering::Relaxed);
+    }
+
+    pub(crate) fn note_socket(&self, descriptor: Option<i32>) {
+        self.with(|now| now.socket = descriptor);
+    }
+
+    /// Records the bytes of unread input, of room for more, of queued commands and of unsent replies.
+    pub(crate) fn note_buffers(&self, buffers: [usize; 4]) {
+        self.with(|now| now.buffers = buffers);
+    }
+
+    pub(crate) fn note_watched(&self, keys: usize) {
+        self.with(|now| now.watched = keys);
+    }
+
+    pub(crate) fn note_database(&self, database: Namespace) {
+        self.with(|now| now.database = database);
+    }
+
     /// Returns whether the connection has closed.
     #[must_use]
     pub fn has_left(&self) -> bool {
@@ -150,7 +188,7 @@ impl Client {
     /// Records the start of a command.
     pub fn begin(&self, command: &'static str, at: Instant) {
         self.with(|now| {
-            (now.command, now.at, now.sub) = (command, at, "");
+            (now.command, now.at, now.sub, now.commands) = (command, at, "", now.commands + 1);
         });
     }
 
@@ -216,8 +254,12 @@ impl Client {
     /// A line of CLIENT LIST.
     #[must_use]
     pub fn line(&self) -> String {
-        let Now { name, user, command, at, sub, protocol, following, role, made_with: [library, version], redirect } =
-            self.with(|now| now.clone());
+        let now = self.with(|now| now.clone());
+        let Now {
+            name, user, command, at, sub, protocol, following, role, redirect, database, watched, commands, ..
+        } = now;
+        let ([library, version], [unread, room, queued, unsent]) = (now.made_with, now.buffers);
+        let (descriptor, unix) = now.socket.map_or((-1, "U"), |descriptor| (descriptor, ""));
         let [channels, patterns, shards] = following;
         let (age, idle) = (self.since.elapsed().as_secs(), at.elapsed().as_secs());
         let follows = if following.iter().sum::<usize>() > 0 { "P" } else { "" };
@@ -226,13 +268,16 @@ impl Client {
         let gathered = self.gathered.load(Ordering::Relaxed);
         let gathers = if gathered >= 0 { "x" } else { "" };
         let waits = if self.waits.load(Ordering::Relaxed) { "b" } else { "" };
-        let flags = [role, follows, gathers, waits, tracks, spared].concat();
+        let flags = [role, follows, gathers, waits, tracks, unix, spared].concat();
         let flags = if flags.is_empty() { "N" } else { &flags };
+        let omem = unsent as u64 + self.inbox.waiting_bytes();
         let redirect = redirect.map_or(-1, |id| id as i64);
         let sub = if sub.is_empty() { String::new() } else { format!("|{}", sub.to_ascii_lowercase()) };
         format!(
-            "id={} addr={} laddr={} name={name} age={age} idle={idle} flags={flags} db=0 sub={channels} psub={patterns} \
-             ssub={shards} multi={gathered} tot-mem={} cmd={}{sub} user={user} redir={redirect} resp={protocol} lib-name={library} lib-ver={version}",
+            "id={} addr={} laddr={} fd={descriptor} name={name} age={age} idle={idle} flags={flags} db={database} sub={channels} \
+             psub={patterns} ssub={shards} multi={gathered} watch={watched} qbuf={unread} qbuf-free={room} argv-mem=0 \
+             multi-mem={queued} rbs=0 rbp=0 obl=0 oll=0 omem={omem} tot-mem={} events=r cmd={}{sub} user={user} \
+             redir={redirect} resp={protocol} lib-name={library} lib-ver={version} tot-cmds={commands}",
             self.id,
             self.address,
             self.local_address,
@@ -343,6 +388,18 @@ impl Clients {
         most.is_leaving.store(true, Ordering::Relaxed);
         most.kill.notify_one();
         true
+    }
+
+    /// Disconnects the clients that have been idle for more than this many seconds, except subscribers and monitors; with 0,
+    /// none. Call it once a second.
+    pub(crate) fn close_idle(&self, limit_s: u64) {
+        for client in if limit_s > 0 { self.all() } else { Vec::new() } {
+            let is_idle =
+                u64::try_from(client.idle_s.fetch_add(1, Ordering::Relaxed)).is_ok_and(|idle_s| idle_s >= limit_s);
+            if is_idle && client.with(|now| now.following == [0; 3] && now.role.is_empty()) {
+                client.kill.notify_one();
+            }
+        }
     }
 
     /// Returns the total size of client buffers.

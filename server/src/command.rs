@@ -16,7 +16,7 @@
 //! | `map_reduce` | Jobs over all keys |
 //! | `scripting` | Lua scripts and functions |
 //! | `data` | The commands of each Redis type |
-//! | `rounds`, `monitoring` | Windows of requests; output for `MONITOR` |
+//! | `rounds`, `monitoring`, `eviction` | Windows of requests; output for `MONITOR`; candidates for eviction |
 //! | `authorize`, `events`, `requests` | ACL checks; keyspace notifications; requests to the replicas |
 //! | `limits` | Size limits |
 //! | `spec` | Command specifications and the registry |
@@ -27,6 +27,7 @@ pub(crate) mod data;
 pub(crate) mod dispatch;
 pub(crate) mod dot;
 mod events;
+pub(crate) mod eviction;
 mod limits;
 pub mod map_reduce;
 mod monitoring;

@@ -7,6 +7,7 @@ pub mod functions;
 pub mod geo;
 pub mod merge_report;
 pub mod quorums;
+pub(crate) mod rdb;
 pub mod scripts;
 pub mod slots;
 pub mod stream;

@@ -7,8 +7,9 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 use std::sync::Arc;
 
-use clap::{Command, CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
+use clap::{CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
 use server::config::ServeOptions;
+use server::config::redis::{self, Translated};
 use server::config::sources::{self, File};
 use server::error::Error;
 use server::node::Node;
@@ -42,7 +43,8 @@ Examples:
   dotted serve                                        one node on 127.0.0.1:6379, data in ./dotted-data
   dotted serve --listen 10.0.0.2:6379 --requirepass SECRET --unprotected --join 10.0.0.1:16379
                                                       join a cluster on a trusted network (otherwise use TLS)
-  dotted serve --config /etc/dotted.toml --print-config";
+  dotted serve --config /etc/dotted.toml --print-config
+  dotted serve /etc/redis/redis.conf --port 6380      with the settings of a Redis";
 const LAYOUT: &str = "Examples:
   dotted layout show
   dotted layout stage d --zone attic --capacity 2
@@ -138,29 +140,31 @@ fn main() -> ExitCode {
 /// Parses the subcommand and its options from flags, the environment and the configuration file.
 fn parse() -> Result<Task, Error> {
     let command = Arguments::command().mut_subcommand("serve", sources::with_environment);
-    let serve = |command: &Command| command.find_subcommand("serve").cloned().unwrap_or_default();
-    if std::env::args().nth(1).is_some_and(|task| task == "serve") {
-        sources::check_environment(&serve(&command))?;
+    let mut given = std::env::args_os();
+    let begin: Vec<OsString> = given.by_ref().take(2).collect();
+    if begin.get(1).is_none_or(|task| task != "serve") {
+        return Ok(Arguments::from_arg_matches(&command.get_matches()).unwrap_or_else(|why| why.exit()).task);
     }
+    let serve = command.find_subcommand("serve").cloned().unwrap_or_default();
+    sources::check_environment(&serve)?;
+    let Translated { flags: given, ignored, .. } = redis::translate(given, &serve)?;
     // The first pass ignores errors, as the file may supply a flag that another flag requires.
-    let lenient = command.clone().ignore_errors(true).try_get_matches();
+    let lenient = command.clone().ignore_errors(true).try_get_matches_from(begin.iter().chain(&given));
     let said = lenient.as_ref().ok().and_then(|matches| matches.subcommand_matches("serve"));
     let Some(said) = said else {
-        let matches = command.get_matches();
+        let matches = command.get_matches_from(begin.into_iter().chain(given));
         return Ok(Arguments::from_arg_matches(&matches).unwrap_or_else(|why| why.exit()).task);
     };
-    let serve = serve(&command);
     let file = match said.get_one::<PathBuf>("config") {
         Some(path) => File::read(path, &serve)?,
         None => File::default(),
     };
     let flags = file.as_flags(&serve, said).into_iter().map(OsString::from);
-    let mut given = std::env::args_os();
-    let begin: Vec<OsString> = given.by_ref().take(2).collect();
     let matches = command.get_matches_from(begin.into_iter().chain(flags).chain(given));
     let mut task = Arguments::from_arg_matches(&matches).unwrap_or_else(|why| why.exit()).task;
     if let (Task::Serve(options), Some((_, matches))) = (&mut task, matches.subcommand()) {
         options.in_force = sources::in_force(&serve, matches, said, &file);
+        options.ignored = [file.ignored(), &ignored].concat();
     }
     Ok(task)
 }
@@ -211,7 +215,11 @@ fn serve(options: ServeOptions) -> Result<(), Error> {
         incarnation = node.incarnation().0,
         version = env!("CARGO_PKG_VERSION"),
         "node {name} takes clients at {}",
-        running.client_address
+        match (node.options.port, &node.options.unixsocket, node.tls_address) {
+            (Some(0), Some(path), _) => path.display().to_string(),
+            (Some(0), None, Some(address)) => address.to_string(),
+            _ => running.client_address.to_string(),
+        }
     );
     systemd::ready();
     if stops_with_parent {

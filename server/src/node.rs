@@ -1,10 +1,12 @@
 //! The state that a node's threads share.
 
 pub(crate) mod budget;
+pub(crate) mod cross_slot;
 pub mod drain;
 pub mod faults;
 pub(crate) mod holdings;
 pub mod mailbox;
+pub(crate) mod memory;
 mod notify;
 pub(crate) mod publish;
 pub(crate) mod ready;
@@ -17,8 +19,8 @@ use std::sync::{Arc, Mutex, PoisonError, RwLock};
 use std::time::Instant;
 
 use replica::{
-    Cluster, ClusterAction, Decisions, Event, Gossip, Incarnation, MergeReport, NodeId, PartitionId, Procedures,
-    ReadBudget, View,
+    Cluster, ClusterAction, Decisions, Event, Gossip, Incarnation, MergeReport, Namespace, NodeId, PartitionId,
+    Procedures, ReadBudget, View,
 };
 use tokio::sync::mpsc::UnboundedSender;
 
@@ -41,9 +43,11 @@ use crate::keyspace::stream::LastGiven;
 use crate::keyspace::stream::progress::Searches;
 use crate::keyspace::token::Seals;
 use crate::net::tls::Certificates;
+use crate::node::cross_slot::CrossSlotUse;
 use crate::node::drain::Drain;
 use crate::node::holdings::Holdings;
 use crate::node::mailbox::ToWorker;
+use crate::node::memory::Memory;
 use crate::peer::{PeerFrame, Peers};
 use crate::storage::compaction::LiveBytes;
 use crate::storage::disk::{self, Disk};
@@ -93,6 +97,8 @@ pub struct Node {
     pub(crate) joins_afresh: bool,
     /// If it brings keys into that cluster, whether they are in one slot.
     pub(crate) brings_in_one_slot: Option<bool>,
+    /// Whether it had one-slot buckets before it joined.
+    pub(crate) brings_slot_buckets: bool,
     /// Changes to its partitions that are not yet announced.
     pub(crate) holdings: Holdings,
     /// Connected clients.
@@ -140,6 +146,10 @@ pub struct Node {
     pub(crate) view: RwLock<Arc<View>>,
     /// Whether some partition has no reachable owner.
     pub(crate) has_orphans: AtomicBool,
+    /// Whether it is the only member of its cluster.
+    pub(crate) is_standalone: AtomicBool,
+    pub(crate) cross_slot: CrossSlotUse,
+    pub(crate) memory: Memory,
     pub(crate) inboxes: Vec<UnboundedSender<ToWorker>>,
     /// Per worker, whether its disk backlog is over the limit.
     pub(crate) busy: Vec<AtomicBool>,
@@ -183,6 +193,18 @@ impl Node {
         !self.has_orphans.load(Ordering::Relaxed) || self.view().coordinator(partition).is_some()
     }
 
+    /// Returns whether this is the only node, on which a command, script or transaction can use keys of any slots.
+    #[must_use]
+    pub fn is_standalone(&self) -> bool {
+        self.is_standalone.load(Ordering::Relaxed)
+    }
+
+    /// Fails unless every node has a capability. `lack` says what a release without it is like.
+    pub(crate) fn require(&self, wanted: replica::Capabilities, lack: &str) -> Result<(), crate::resp::Reply> {
+        let refused = || format!("ERR a node of this cluster runs an earlier release that {lack}: upgrade it first");
+        self.peers.all_have(wanted).then_some(()).ok_or_else(|| crate::resp::Reply::error(refused()))
+    }
+
     /// Returns whether a conditional command may have to read from other nodes first.
     #[must_use]
     pub fn asks_first(&self) -> bool {
@@ -219,7 +241,8 @@ impl Node {
     /// allowed.
     #[must_use]
     pub fn is_closed_to(&self, from: IpAddr) -> bool {
-        self.acl.is_open() && !self.options.unprotected && !from.to_canonical().is_loopback()
+        let is_protected = !self.options.unprotected && self.options.protected_mode != Some(false);
+        self.acl.is_open() && is_protected && !from.to_canonical().is_loopback()
     }
 
     /// Milliseconds since the start.
@@ -257,6 +280,7 @@ impl Node {
                     self.buckets.live_by(&decisions);
                     self.functions.live_by(&decisions);
                     self.seals.live_by(&decisions);
+                    self.cross_slot.live_by(&decisions);
                     if self.slots.live_by(&decisions)
                         && let Some(Err(why)) = self.node_file.as_ref().map(NodeFile::keep_one_slot)
                     {
@@ -312,6 +336,7 @@ impl Node {
     pub fn assume_view(&self, view: Arc<View>) -> Arc<View> {
         let has_orphans = PartitionId::all().any(|partition| view.coordinator(partition).is_none());
         self.has_orphans.store(has_orphans, Ordering::Relaxed);
+        self.is_standalone.store(view.is_alone(), Ordering::Relaxed);
         std::mem::replace(&mut *self.view.write().unwrap_or_else(PoisonError::into_inner), view)
     }
 
@@ -323,6 +348,9 @@ impl Node {
                 self.disk.put(DECISIONS, identity::encode(decisions));
             }
             self.disk.put(MEMBERS, identity::encode(&view.members));
+        }
+        if before.is_alone() && !view.is_alone() {
+            self.warn_of_cross_slot_use();
         }
         self.log_reachability(&before, &view);
         self.tracking.own_others(self.id, &before, &view);
@@ -371,7 +399,7 @@ impl Node {
         if !self.pubsub.is_idle() {
             let payload = merge_report::describe(report, &self.view());
             self.pubsub.publish(Topic::Channel, merge_report::CHANNEL, payload.as_bytes());
-            let channel = [merge_report::CHANNEL, b":", &report.note.key].concat();
+            let channel = [merge_report::CHANNEL, b":", Namespace::split(&report.note.key).1].concat();
             self.pubsub.publish(Topic::Channel, &channel, payload.as_bytes());
         }
     }

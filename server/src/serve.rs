@@ -1,9 +1,11 @@
 //! The life cycle of a node: start-up, recovery, background tasks and shutdown.
 
 mod embed;
+mod eviction;
 pub(crate) mod network;
 pub mod recovery;
 mod reload;
 mod shutdown;
+mod sockets;
 mod start;
 mod tasks;

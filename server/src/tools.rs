@@ -9,6 +9,7 @@ mod copy;
 pub mod demo;
 mod doctor;
 mod dump_file;
+mod follow;
 mod import;
 mod layout;
 mod membership;

@@ -27,7 +27,9 @@ pub(crate) fn install_for_tests() -> Outcome {
     if !in_root("target/tools/python").exists() {
         run(&mut command("python3 -m venv target/tools/python"))?;
     }
-    run(&mut command("pip install --quiet redis celery rq dramatiq huey limits schemathesis playwright"))?;
+    run(&mut command(
+        "pip install --quiet redis celery rq dramatiq huey limits django channels-redis schemathesis playwright",
+    ))?;
     if !succeeds("valkey-server --version") {
         run(command("micromamba create --quiet --yes --channel conda-forge valkey-server>=9 --prefix")
             .arg(in_root("target/tools/valkey")))

@@ -28,6 +28,7 @@ pub use hedge::HedgeCount;
 pub(super) use hedge::Hedges;
 pub(super) use in_place::InPlace;
 pub(super) use session::{Parked, WriteBack};
+pub(super) use write::CALL_BYTES_PER_RECORD;
 
 /// A request that waits for other nodes.
 #[derive(Debug)]
@@ -197,6 +198,15 @@ impl Core {
                 let answer = count.map(|count| Answer::Count(count, Receipt::read_by(self.me.node)));
                 match answer {
                     Ok(answer) => step.out.push(origin.answer(answer)),
+                    Err(failure) => self.fail_here(step, origin, request, failure),
+                }
+            }
+            Operation::Census { with_ttls } => {
+                let now_ms = step.now.wall_ms;
+                match self.on_partition(step, partition, |p, txn| Ok(p.census(txn, with_ttls, now_ms)?)) {
+                    Ok(counts) => {
+                        step.out.push(origin.answer(Answer::of_census(counts, Receipt::read_by(self.me.node))))
+                    }
                     Err(failure) => self.fail_here(step, origin, request, failure),
                 }
             }

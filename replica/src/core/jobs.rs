@@ -110,6 +110,10 @@ impl Jobs {
         self.running.contains_key(&partition)
     }
 
+    pub(super) fn partitions(&self) -> impl Iterator<Item = PartitionId> + '_ {
+        self.running.keys().copied()
+    }
+
     /// Keeps an event until the partition's job has ended.
     pub(super) fn wait(&mut self, partition: PartitionId, event: Event, now: Now) {
         self.running.entry(partition).and_modify(|running| running.waiting.push((event, now.mono_ms)));
@@ -147,13 +151,11 @@ impl Core {
     /// Ends a job, and appends the resulting actions to `out`.
     pub fn finish_job(&mut self, now: Now, result: JobResult, store: &dyn Store, out: &mut Vec<Action>) -> JobOutcome {
         let JobResult { partition: copy, is_ok, edits, sequel } = result;
-        let slot = self.partitions[usize::from(copy.id.number())].as_mut();
-        let (Some(running), Some(slot)) = (self.jobs.running.remove(&copy.id), slot) else {
-            return JobOutcome { is_committed: false, waiting: Vec::new() };
+        let is_committed = self.is_as_reserved(copy.id);
+        let waiting = self.release_partition(now, copy.id);
+        let Some(slot) = self.partitions[usize::from(copy.id.number())].as_mut() else {
+            return JobOutcome { is_committed, waiting };
         };
-        let is_committed = running.view.as_ref().map(Arc::as_ptr) == self.view.as_ref().map(Arc::as_ptr)
-            && (running.me, running.last_batch) == (self.me, slot.last_batch)
-            && !self.amnesia;
         let (start, mut step) = (out.len(), Step::new(now, store, out));
         step.may_start_jobs = false;
         if is_committed && is_ok {
@@ -163,15 +165,47 @@ impl Core {
                 (slot.last_batch, step.edits) = (self.last_batch, edits);
             }
         }
+        self.measure();
         sequel(self, &mut step, is_committed);
         if !step.edits.is_empty() {
             step.out.insert(start, Action::Write(Batch { seq: self.last_batch, edits: step.edits }));
         }
+        JobOutcome { is_committed, waiting }
+    }
+
+    /// Makes events on a partition wait, and returns a copy of it for a job.
+    pub(super) fn reserve(&mut self, partition: PartitionId) -> Option<Box<Partition>> {
+        let slot = self.partitions[usize::from(partition.number())].as_mut()?;
+        let running =
+            Running { me: self.me, view: self.view.clone(), last_batch: slot.last_batch, waiting: Vec::new() };
+        self.jobs.running.insert(partition, running);
+        Some(Box::new(slot.fork()))
+    }
+
+    /// Returns whether nothing that a job's result depends on has changed since the partition was reserved.
+    pub(super) fn is_as_reserved(&self, partition: PartitionId) -> bool {
+        self.jobs.running.get(&partition).is_some_and(|running| {
+            running.view.as_ref().map(Arc::as_ptr) == self.view.as_ref().map(Arc::as_ptr)
+                && (running.me, running.last_batch) == (self.me, self.batch_of(partition))
+                && !self.amnesia
+        })
+    }
+
+    /// Ends the reservation of a partition by a [`CrossJob`](crate::CrossJob). Returns the events that waited for it,
+    /// which the shell must handle next, in order.
+    #[must_use]
+    pub fn release_partition(&mut self, now: Now, partition: PartitionId) -> Vec<Event> {
         let in_time = |(event, since_ms): (Event, u64)| match event {
             Event::Peer(from, message) => Some(Event::Peer(from, message.after(now.mono_ms - since_ms)?)),
             event => Some(event),
         };
-        JobOutcome { is_committed, waiting: running.waiting.into_iter().filter_map(in_time).collect() }
+        self.jobs
+            .running
+            .remove(&partition)
+            .into_iter()
+            .flat_map(|running| running.waiting)
+            .filter_map(in_time)
+            .collect()
     }
 
     /// Returns the number of records beyond which work on this partition becomes a job, if it may.
@@ -188,15 +222,12 @@ impl Core {
         work: impl FnOnce(&I, &mut Partition, &mut Txn<'_>) -> Result<R, Failure> + Send + 'static,
         then: impl FnOnce(&mut Core, &mut Step<'_>, I, Option<Result<R, Failure>>) + Send + 'static,
     ) {
-        let Some(slot) = self.partitions[usize::from(partition.number())].as_mut() else { return };
-        let running =
-            Running { me: self.me, view: self.view.clone(), last_batch: slot.last_batch, waiting: Vec::new() };
-        self.jobs.running.insert(partition, running);
+        let Some(copy) = self.reserve(partition) else { return };
         let work: Work = Box::new(move |partition, txn| {
             let outcome = work(&input, partition, txn);
             let is_ok = outcome.is_ok();
             (Box::new(move |core, step, is_committed| then(core, step, input, is_committed.then_some(outcome))), is_ok)
         });
-        self.jobs.new.push(Job { partition: Box::new(slot.fork()), work });
+        self.jobs.new.push(Job { partition: copy, work });
     }
 }

@@ -33,7 +33,7 @@ impl Core {
         // What the event has written so far is not in the store yet: it is read through the transaction.
         let is_first = step.edits.is_empty();
         let mut txn = Txn::new(step.store, std::mem::take(&mut step.edits));
-        let start = txn.mark();
+        let (start, size) = (txn.mark(), slot.size());
         txn.limit(budget);
         // The work may have ignored a failed read.
         let outcome = work(slot, &mut txn).and_then(|result| Ok(txn.expect(0).map(|()| result)?));
@@ -62,6 +62,7 @@ impl Core {
                 Err(forgotten.map_or_else(E::from, |()| error))
             }
         };
+        self.usage.change(size, slot.size());
         step.edits = txn.into_edits();
         outcome
     }

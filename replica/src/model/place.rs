@@ -1,10 +1,11 @@
 //! Cell kinds and ids, and the scopes of events: a cell, a key or a partition.
 
 use crdt::Content;
+use crdt::rules::Label;
 use serde::{Deserialize, Serialize};
 
 use crate::digest::{OFFSET, fold, mix};
-use crate::id::Cell;
+use crate::id::{Cell, Dot, Entry};
 
 /// The kind of a cell. A key that has several kinds shows the first in this order as its type.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -194,7 +195,10 @@ impl Place {
 /// The digest of one cell's live dots; 0 if it has none, so that absent and empty cells agree. Counter resets are left
 /// out, because each replica discards them at its own time.
 pub(crate) fn of_cell(id: &CellId, live: &Cell) -> u64 {
-    let mut said = live.iter().filter(|(_, entry)| !matches!(entry.content, Content::Reset { .. })).peekable();
+    let counts = |(dot, entry): &(&Dot, &Entry)| {
+        !matches!(entry.content, Content::Reset { .. }) || Label::field_ttl(dot, entry).is_some()
+    };
+    let mut said = live.iter().filter(counts).peekable();
     if said.peek().is_none() {
         return 0;
     }

@@ -9,6 +9,7 @@
 //! ```
 
 use crate::error::StoreError;
+use crate::model::namespace::{KeysByNamespace, Namespace};
 use crate::model::place::{self, CellId};
 use crate::pack::{Names, Packer, Unpacker, damaged};
 use crate::record::{CellState, KeyRecord, Meta, VERSION};
@@ -103,6 +104,7 @@ pub(crate) fn pack_meta(meta: &Meta, names: &mut Names) -> Vec<u8> {
     packer.number(meta.minted);
     packer.number(meta.live_keys);
     packer.number(meta.standing_bytes);
+    meta.namespaced.0.iter().for_each(|keys| packer.number(*keys));
     packer.into_bytes()
 }
 
@@ -110,7 +112,11 @@ pub(crate) fn unpack_meta(bytes: &[u8], names: &Names) -> Result<Meta, StoreErro
     let mut unpacker = open(bytes, names)?;
     let (clock, residual) = (unpacker.context()?, unpacker.context()?);
     let (minted, live_keys, standing_bytes) = (unpacker.number()?, unpacker.number()?, unpacker.number()?);
-    unpacker.end().map(|()| Meta { clock, residual, minted, live_keys, standing_bytes })
+    let mut namespaced = KeysByNamespace::default();
+    while !unpacker.is_at_end() && namespaced.0.len() + 1 < Namespace::COUNT {
+        namespaced.0.push(unpacker.number()?);
+    }
+    unpacker.end().map(|()| Meta { clock, residual, minted, live_keys, namespaced, standing_bytes })
 }
 
 /// The approximate size of a cell in a message.

@@ -4,12 +4,15 @@ use crate::context::Context;
 use crate::digest::hash_of;
 use crate::error::StoreError;
 use crate::id::Dot;
+use crate::model::namespace::Namespace;
 use crate::model::place::{self, CellId, CellKind};
 use crate::pack::key;
 use crate::partition::Partition;
 use crate::partition::cursor::{Cells, Listed, Records};
 use crate::partition::expiry::Ttls;
+use crate::partition::field_expiry::field_due_ms;
 use crate::partition::rank_index::Stand;
+use crate::partition::verify::Growth;
 use crate::record::{self, CellState, KeyRecord};
 use crate::store::Txn;
 
@@ -26,6 +29,8 @@ pub(crate) struct OpenKey {
     pub(super) digest: u64,
     /// The growth in bytes since it was opened, including its cells.
     pub(super) grown: i64,
+    /// The number of its cell records when it was opened.
+    cells: u64,
     /// Whether its record was unreadable, so that its value is unknown.
     pub(super) is_lost: bool,
 }
@@ -34,13 +39,24 @@ impl OpenKey {
     /// Creates a key that is not stored.
     pub(super) fn absent(key: &[u8]) -> Self {
         let (hash, key, path, record) = (hash_of(key), key.to_vec(), Vec::new(), KeyRecord::default());
-        Self { key, hash, path, record, stored: false, was_present: false, digest: 0, grown: 0, is_lost: false }
+        Self {
+            key,
+            hash,
+            path,
+            record,
+            stored: false,
+            was_present: false,
+            digest: 0,
+            grown: 0,
+            cells: 0,
+            is_lost: false,
+        }
     }
 
     /// Creates a key whose record is unreadable, from what its cells say.
     pub(super) fn lost(key: &[u8], record: KeyRecord) -> Self {
         // The key count may end up one too high, but never too low: at 0, scans are skipped.
-        Self { record, stored: true, is_lost: true, ..Self::absent(key) }
+        Self { cells: record.cells, record, stored: true, is_lost: true, ..Self::absent(key) }
     }
 
     fn hashed(&self) -> (&[u8], u64) {
@@ -64,7 +80,7 @@ pub(crate) struct OpenCell {
     pub(super) digest: u64,
     /// The size of its record when it was loaded.
     pub(super) bytes: i64,
-    /// When the key was due to be swept, if it is the TTL cell.
+    /// When it was due to be swept, if it is the TTL cell or a field.
     pub(super) deadline_ms: Option<u64>,
     /// Its previous position, if the key has a rank index.
     pub(super) stood: Stand,
@@ -121,7 +137,7 @@ impl Partition {
         if digest == Digest::Wanted || open.record.has_deadline {
             open.record.add_value_digest();
         }
-        (open.stored, open.grown) = (true, -size_of(path, stored));
+        (open.stored, open.grown, open.cells) = (true, -size_of(path, stored), open.record.cells);
         (open.was_present, open.digest) = (open.record.is_present(), open.record.digest);
         Ok(())
     }
@@ -148,12 +164,15 @@ impl Partition {
             (true, false) => self.meta.live_keys = self.meta.live_keys.saturating_sub(1),
             _ => {}
         }
+        let namespace = Namespace::split(&open.key).0;
+        self.meta.namespaced.note(namespace, present);
         self.census.get_mut().note_change(open);
         let path = std::mem::take(&mut open.path);
         let path = if path.is_empty() { record::hashed_key_record(self.id, open.hashed()) } else { path };
         let record = (!open.record.is_nothing()).then(|| key::pack(&open.record, &mut self.names));
         let grown = open.grown + record.as_ref().map_or(0, |record| size_of(&path, record));
-        self.sums.replace(&path, open.hash, (open.digest, open.record.digest), present, grown);
+        let grown = Growth { bytes: grown, cells: open.record.cells as i64 - open.cells as i64 };
+        self.sums.replace(&path, (open.hash, namespace), (open.digest, open.record.digest), present, grown);
         match record {
             Some(record) => txn.put(path, record),
             None if open.stored => txn.remove(path),
@@ -227,7 +246,11 @@ impl Partition {
         let was_present = crdt::reading::is_present(&state.live);
         let digest =
             if id.kind == CellKind::Value { open.record.value_digest } else { place::of_cell(&id, &state.live) };
-        let deadline_ms = if id.kind == CellKind::Deadline { Ttls::of(&state.live).due_ms() } else { None };
+        let deadline_ms = match id.kind {
+            CellKind::Deadline => Ttls::of(&state.live).due_ms(),
+            CellKind::Field => field_due_ms(&state.live),
+            _ => None,
+        };
         let is_ordered = self.orders.borrow().has(&open.key, id.kind);
         let stood = if is_ordered { Stand::of(id.kind, &state.live) } else { Stand::Unknown };
         let is_lost = id.kind == CellKind::Value && open.is_lost;
@@ -261,6 +284,9 @@ impl Partition {
         if cell.id.kind == CellKind::Deadline {
             open.record.has_deadline = keep;
             self.note_expiry(txn, &open.key, cell.deadline_ms, Ttls::of(&cell.state.live).due_ms());
+        }
+        if cell.id.kind == CellKind::Field {
+            self.note_field_expiry(txn, (&open.key, &cell.id.name), cell.deadline_ms, field_due_ms(&cell.state.live));
         }
         open.record.cells = (open.record.cells + u64::from(keep)).saturating_sub(u64::from(cell.stored));
         let path = record::hashed_cell(self.id, open.hashed(), &cell.id);

@@ -5,9 +5,10 @@ use std::collections::HashMap;
 use crdt::reading;
 
 use crate::error::StoreError;
-use crate::id::Actor;
+use crate::id::{Actor, Cell};
 use crate::model::place::{CellId, CellKind};
 use crate::partition::cursor::Cells;
+use crate::partition::field_expiry::hide_field;
 use crate::partition::{OpenKey, Partition};
 use crate::record::CellState;
 use crate::store::Txn;
@@ -32,6 +33,9 @@ pub(super) struct Verdicts(HashMap<Vec<u8>, ((u64, usize), Expired)>);
 
 /// Takes what has expired out of a cell.
 pub(super) fn hide(ttls: &Ttls, kind: CellKind, cell: &mut CellState, now_ms: u64) {
+    if kind == CellKind::Field {
+        hide_field(cell, now_ms);
+    }
     if kind != CellKind::Deadline {
         ttls.hide(&mut cell.live, kind == CellKind::Value, now_ms);
     }
@@ -92,12 +96,15 @@ impl Partition {
         }
     }
 
-    /// The TTLs of a key of which anything has expired.
+    /// The TTLs of a key of which anything has expired, be it only a field.
     pub(super) fn hiding(&self, txn: &Txn<'_>, key: &[u8], now_ms: u64) -> Result<Option<Ttls>, StoreError> {
-        if self.next_expiry_ms.is_none() {
+        if self.next_expiry_ms.is_none() && !self.due_fields.borrow().may_have(now_ms) {
             return Ok(None);
         }
         let open = self.open(txn, key)?;
+        if !self.due_fields(txn, &open, now_ms)?.is_empty() {
+            return Ok(Some(self.ttls(txn, &open)?.unwrap_or_else(|| Ttls::of(&Cell::default()))));
+        }
         let Some(ttls) = self.ttls(txn, &open)? else { return Ok(None) };
         Ok((self.expired(txn, &open, &ttls, now_ms)? != Expired::Nothing).then_some(ttls))
     }

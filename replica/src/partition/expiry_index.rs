@@ -5,7 +5,8 @@ use std::ops::ControlFlow;
 
 use crate::digest::hash_of;
 use crate::error::StoreError;
-use crate::operation::Read;
+use crate::model::namespace::Namespace;
+use crate::operation::{KeyCount, Read};
 use crate::partition::Partition;
 use crate::partition::cells::OpenKey;
 use crate::partition::meter::Meter;
@@ -16,7 +17,12 @@ use crate::store::Txn;
 const RECHECKS: usize = 4_096;
 
 /// Keys with the times at which they are due.
-type Due = Vec<(u64, Vec<u8>)>;
+pub(super) type Due = Vec<(u64, Vec<u8>)>;
+
+type PerNamespace = [u64; Namespace::COUNT];
+
+/// For each namespace, the number of entries in the index and the sum of their times.
+pub(super) type Expiring = [(u64, u128); Namespace::COUNT];
 
 /// Which keys have expired and are still stored. While an owner is away they pile up, so each is looked at once.
 #[derive(Clone, Debug, Default)]
@@ -25,6 +31,8 @@ pub(super) struct Census {
     until_ms: u64,
     /// The hashes of the expired keys.
     expired: HashSet<u64>,
+    /// Their number in each namespace.
+    expired_in: PerNamespace,
     /// Keys that are due before that time and have changed, or have not expired as a whole.
     recheck: HashSet<Vec<u8>>,
 }
@@ -38,19 +46,33 @@ impl Census {
     }
 
     pub(super) fn note_change(&mut self, open: &OpenKey) {
-        if !self.expired.is_empty() && self.expired.remove(&hash_of(&open.key)) && open.record.has_deadline {
-            self.look_again(&open.key);
+        if !self.expired.is_empty() && self.expired.remove(&hash_of(&open.key)) {
+            let expired = &mut self.expired_in[Namespace::split(&open.key).0.index()];
+            *expired = expired.saturating_sub(1);
+            if open.record.has_deadline {
+                self.look_again(&open.key);
+            }
         }
     }
 }
 
 impl Partition {
+    /// Drops what is cached about the expiry indexes, after they have changed without notice.
+    pub(super) fn forget_expiry_caches(&mut self) {
+        (self.census, self.expiring, self.due_fields) = Default::default();
+    }
+
     /// Keeps the index in step with a key's TTL cell.
     pub(super) fn note_expiry(&mut self, txn: &mut Txn<'_>, key: &[u8], before_ms: Option<u64>, now_ms: Option<u64>) {
         if before_ms != now_ms {
             before_ms.into_iter().for_each(|at_ms| txn.remove(record::ending(self.id, at_ms, key)));
             now_ms.into_iter().for_each(|at_ms| txn.put(record::ending(self.id, at_ms, key), Vec::new()));
             self.next_expiry_ms = self.next_expiry_ms.into_iter().chain(now_ms).min();
+            if let Some(expiring) = self.expiring.get_mut() {
+                let (keys, sum_ms) = &mut expiring[Namespace::split(key).0.index()];
+                *keys = (*keys + u64::from(now_ms.is_some())).saturating_sub(before_ms.is_some().into());
+                *sum_ms = (*sum_ms + u128::from(now_ms.unwrap_or(0))).saturating_sub(before_ms.unwrap_or(0).into());
+            }
             if now_ms.is_some_and(|at_ms| at_ms < self.census.get_mut().until_ms) {
                 self.census.get_mut().look_again(key);
             }
@@ -59,11 +81,11 @@ impl Partition {
 
     /// Returns whether a key may be due by this time.
     pub(crate) fn may_expire(&self, now_ms: u64) -> bool {
-        self.next_expiry_ms.is_some_and(|at_ms| at_ms <= now_ms)
+        self.next_expiry_ms.is_some_and(|at_ms| at_ms <= now_ms) || self.due_fields.borrow().may_have(now_ms)
     }
 
     /// Up to `count` keys that are due between two times, both included, and when the next one is.
-    fn due_between(
+    pub(super) fn due_between(
         &self,
         txn: &Txn<'_>,
         (from_ms, to_ms): (u64, u64),
@@ -97,6 +119,13 @@ impl Partition {
                 self.dirty = true;
             }
         }
+        for (at_ms, key) in self.keys_with_due_fields(txn, until_ms)?.into_iter().take(count) {
+            self.correct_field_index(txn, &key, at_ms)?;
+            match keys.iter_mut().find(|(_, listed)| *listed == key) {
+                Some((listed_ms, _)) => *listed_ms = at_ms.min(*listed_ms),
+                None => keys.push((at_ms, key)),
+            }
+        }
         Ok(keys)
     }
 
@@ -108,30 +137,89 @@ impl Partition {
         cells: u64,
     ) -> Result<bool, StoreError> {
         let (listed, _) = self.due_between(txn, (0, until_ms), count)?;
+        for (at_ms, key) in self.keys_with_due_fields(txn, until_ms)?.into_iter().take(count) {
+            if self.due_fields(txn, &self.open(txn, &key)?, at_ms)?.len() as u64 > cells {
+                return Ok(true);
+            }
+        }
         Ok(listed.iter().any(|(_, key)| self.is_larger(txn, key, cells)))
     }
 
     /// Returns the number of unexpired keys.
     pub(crate) fn count(&self, txn: &Txn<'_>, now_ms: u64) -> Result<u64, StoreError> {
+        let (by_key, by_fields) = self.expired_keys(txn, now_ms)?;
+        Ok(self.meta.live_keys.saturating_sub(by_key.iter().chain(&by_fields).sum()))
+    }
+
+    /// Counts the unexpired keys of each namespace.
+    pub(crate) fn census(
+        &self,
+        txn: &Txn<'_>,
+        with_ttls: bool,
+        now_ms: u64,
+    ) -> Result<[KeyCount; Namespace::COUNT], StoreError> {
+        let mut counts = [KeyCount::default(); Namespace::COUNT];
+        if self.meta.live_keys == 0 {
+            return Ok(counts);
+        }
+        let (by_key, by_fields) = self.expired_keys(txn, now_ms)?;
+        let expiring = if with_ttls { self.expiring(txn)? } else { Expiring::default() };
+        for (namespace, count) in Namespace::all().zip(&mut counts) {
+            let at = namespace.index();
+            let (stored, (listed, sum_ms)) = (self.meta.namespaced.of(namespace, self.meta.live_keys), expiring[at]);
+            count.keys = stored.saturating_sub(by_key[at] + by_fields[at]);
+            count.expiring = listed.saturating_sub(by_key[at]).min(count.keys);
+            count.ttl_ms = sum_ms.saturating_sub(u128::from(listed) * u128::from(now_ms));
+        }
+        Ok(counts)
+    }
+
+    fn expiring(&self, txn: &Txn<'_>) -> Result<Expiring, StoreError> {
+        if let Some(known) = self.expiring.borrow().as_deref() {
+            return Ok(*known);
+        }
+        let (mut expiring, prefix) = (Expiring::default(), record::expiry_index(self.id));
+        txn.scan(&prefix, &prefix, &mut |path, _| {
+            if let Ok((at_ms, key)) = record::ending_in(path) {
+                let (keys, sum_ms) = &mut expiring[Namespace::split(key).0.index()];
+                (*keys, *sum_ms) = (*keys + 1, *sum_ms + u128::from(at_ms));
+            }
+            ControlFlow::Continue(())
+        })?;
+        self.expiring.replace(Some(Box::new(expiring)));
+        Ok(expiring)
+    }
+
+    /// Counts the stored keys of each namespace that have expired: by their own TTL, and by those of all their fields.
+    fn expired_keys(&self, txn: &Txn<'_>, now_ms: u64) -> Result<(PerNamespace, PerNamespace), StoreError> {
         let mut census = self.census.take();
         if !self.may_expire(now_ms) {
-            return Ok(self.meta.live_keys);
+            return Ok(Default::default());
         }
         if census.until_ms > now_ms + 1 {
             census = Census::default();
         }
+        let is_hidden = |open: &OpenKey| {
+            let found = self.read_metered(txn, &open.key, &Read::Summary, &Meter::new(usize::MAX), now_ms)?;
+            Ok::<_, StoreError>(open.record.is_present() && found.kind.is_none())
+        };
         let (due, _) = self.due_between(txn, (census.until_ms, now_ms), usize::MAX)?;
         for key in std::mem::take(&mut census.recheck).into_iter().chain(due.into_iter().map(|(_, key)| key)) {
-            let (open, found) =
-                (self.open(txn, &key)?, self.read_metered(txn, &key, &Read::Summary, &Meter::new(usize::MAX), now_ms)?);
-            if open.record.is_present() && found.kind.is_none() {
-                census.expired.insert(hash_of(&key));
+            let open = self.open(txn, &key)?;
+            if is_hidden(&open)? {
+                census.expired_in[Namespace::split(&key).0.index()] += u64::from(census.expired.insert(hash_of(&key)));
             } else if self.ttls(txn, &open)?.and_then(|ttls| ttls.due_ms()).is_some_and(|ms| ms <= now_ms) {
                 census.recheck.insert(key);
             }
         }
-        let count = self.meta.live_keys.saturating_sub(census.expired.len() as u64);
+        let mut by_fields = PerNamespace::default();
+        for (_, key) in self.keys_with_due_fields(txn, now_ms)? {
+            if !census.expired.contains(&hash_of(&key)) && is_hidden(&self.open(txn, &key)?)? {
+                by_fields[Namespace::split(&key).0.index()] += 1;
+            }
+        }
+        let by_key = census.expired_in;
         self.census.replace(Census { until_ms: now_ms + 1, ..census });
-        Ok(count)
+        Ok((by_key, by_fields))
     }
 }

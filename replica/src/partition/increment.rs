@@ -5,7 +5,7 @@ use crdt::{Content, Decimal, reading};
 
 use crate::error::StoreError;
 use crate::id::{Cell, Dot};
-use crate::model::place::CellId;
+use crate::model::place::{CellId, CellKind};
 use crate::operation::Failure;
 use crate::partition::write::{Put, Writing};
 use crate::partition::{OpenCell, OpenKey, Partition};
@@ -74,6 +74,22 @@ impl Partition {
 
     /// Adds to a cell that is empty or shows a number.
     pub(super) fn add(
+        &mut self,
+        txn: &mut Txn<'_>,
+        open: &mut OpenKey,
+        cell: OpenCell,
+        by: Amount<'_>,
+        writing: &mut Writing,
+    ) -> Result<(), StoreError> {
+        if cell.id.kind != CellKind::Field || cell.deadline_ms.is_none() {
+            return self.add_to(txn, open, cell, by, writing);
+        }
+        let before = (cell.id.clone(), cell.state.field_deadline_ms(writing.now_ms()).filter(|_| cell.was_present));
+        self.add_to(txn, open, cell, by, writing)?;
+        self.keep_field_ttl(txn, open, before, writing)
+    }
+
+    fn add_to(
         &mut self,
         txn: &mut Txn<'_>,
         open: &mut OpenKey,

@@ -15,6 +15,7 @@ use crate::pack::key;
 use crate::partition::cells::Digest;
 use crate::partition::cursor::Cells;
 use crate::partition::expiry::{Expired, Ttls, hide};
+use crate::partition::field_expiry::hide_field;
 use crate::partition::meter::Meter;
 use crate::partition::{OpenKey, Partition, Start};
 use crate::record::{self, CellState, DotTable, KeyHash, KeyRecord};
@@ -94,6 +95,7 @@ fn found_in(mut cells: Vec<(CellId, CellState)>, now_ms: u64) -> Found {
         cells.iter_mut().for_each(|(id, cell)| hide(ttls, id.kind, cell, now_ms));
         cells.retain(|(_, cell)| !cell.live.is_empty());
     }
+    hide_fields(&mut cells, now_ms);
     let (mut counts, nothing) = (Counts::default(), Cell::default());
     for (id, _) in cells.iter().filter(|(_, cell)| reading::is_present(&cell.live)) {
         counts.of_mut(id.kind).into_iter().for_each(|count| *count += 1);
@@ -101,6 +103,10 @@ fn found_in(mut cells: Vec<(CellId, CellState)>, now_ms: u64) -> Found {
     let string = of(&cells, CellKind::Value).map_or(&nothing, |at| &cells[at].1.live);
     let (value, deadline_ms) = (reading::is_present(string), ttls.and_then(|ttls| ttls.shown_ms(string, now_ms)));
     found(counts, value, deadline_ms, cells)
+}
+
+fn hide_fields(cells: &mut [(CellId, CellState)], now_ms: u64) {
+    cells.iter_mut().filter(|(id, _)| id.kind == CellKind::Field).for_each(|(_, cell)| hide_field(cell, now_ms));
 }
 
 /// Adds the TTL cell to `ids`, so that expired entries can be hidden.
@@ -174,6 +180,7 @@ impl Partition {
             let open = self.open(txn, key)?;
             let ttls = self.ttls(txn, &open)?;
             if ttls.as_ref().is_none_or(|ttls| ttls.passed(now_ms) == 0)
+                && self.due_fields(txn, &open, now_ms)?.is_empty()
                 && let Some(view) = self.view_of(txn, &open, read)?
             {
                 let string = &open.record.value.live;
@@ -203,7 +210,8 @@ impl Partition {
     ) -> Result<Found, StoreError> {
         let mut open = OpenKey::absent(key);
         self.fill(txn, &mut open, Digest::Unused)??;
-        if !open.record.has_deadline && (read.is_of_value() || *read == Read::Summary) {
+        let due_fields = self.due_fields(txn, &open, now_ms)?;
+        if !open.record.has_deadline && due_fields.is_empty() && (read.is_of_value() || *read == Read::Summary) {
             let KeyRecord { counts, value, .. } = open.record;
             let is_present = reading::is_present(&value.live);
             let is_wanted = read.is_of_value() && !value.is_nothing();
@@ -217,9 +225,16 @@ impl Partition {
         }
         let mut ttl_cell = self.stored_cell(txn, &open, &CellId::deadline())?.map(|(cell, _)| cell);
         let ttls = ttl_cell.as_ref().map(|cell| Ttls::of(&cell.live));
-        let expired = ttls.as_ref().map_or(Ok(Expired::Nothing), |ttls| self.expired(txn, &open, ttls, now_ms))?;
+        let mut expired = ttls.as_ref().map_or(Ok(Expired::Nothing), |ttls| self.expired(txn, &open, ttls, now_ms))?;
         if expired == Expired::All {
             return Ok(Found::default());
+        }
+        let has_due_fields = !due_fields.is_empty();
+        if has_due_fields && expired == Expired::Nothing && matches!(read, Read::Cells(_) | Read::Summary) {
+            let gone = self.expired_fields(txn, &open, due_fields, now_ms)?;
+            open.record.counts.of_mut(CellKind::Field).into_iter().for_each(|it| *it = it.saturating_sub(gone));
+        } else if has_due_fields {
+            expired = Expired::Part;
         }
         // Counts and ranks cover all stored cells, so a partly expired key is loaded whole.
         let unlimited = Meter::new(usize::MAX);
@@ -248,6 +263,9 @@ impl Partition {
             }
         }
         if expired == Expired::Nothing {
+            if has_due_fields {
+                hide_fields(&mut cells, now_ms);
+            }
             return Ok(found(open.record.counts, value, deadline_ms, cells));
         }
         let found = read.pick(found_in(cells, now_ms));
@@ -457,7 +475,7 @@ impl Partition {
         })?;
         damaged.map_or(Ok(()), Err)?;
         for (key, mut record) in candidates {
-            if record.has_deadline && self.hiding(txn, &key, now_ms)?.is_some() {
+            if record.cells > 0 && self.may_expire(now_ms) && self.hiding(txn, &key, now_ms)?.is_some() {
                 let found =
                     self.read_metered(txn, &key, &Read::Cells(vec![CellId::value()]), &Meter::new(usize::MAX), now_ms)?;
                 if found.kind.is_none() {

@@ -1,5 +1,6 @@
 //! The interface through which a procedure reads and writes the keys of a partition.
 
+use std::borrow::Cow;
 use std::ops::{Bound, ControlFlow, Range};
 
 use crdt::rules::Label;
@@ -8,9 +9,9 @@ use crdt::{Hlc, reading};
 use crate::context::Context;
 use crate::error::StoreError;
 use crate::id::{Actor, Dot, PartitionId};
+use crate::model::namespace::Namespace;
 use crate::model::place::{CellId, CellKind};
-use crate::operation::{ByteString, CELL_BYTES, Failure, Found, Read, Write, Written};
-use crate::pack::key;
+use crate::operation::{ByteString, CELL_BYTES, Failure, Found, KeyCount, Observed, Read, Write, Written};
 use crate::partition::Partition;
 use crate::partition::cells::OpenKey;
 use crate::partition::expiry::hide;
@@ -20,16 +21,24 @@ use crate::partition::meter::Meter;
 use crate::partition::noted::{Noted, WriteNote};
 use crate::partition::procedure::Procedures;
 use crate::partition::rank_index::{Draft, Order, Orders, Stand};
+use crate::partition::reach::Reach;
 use crate::partition::write::{Moment, Put, Writing};
-use crate::record::{self, CellState, KeyHash, value_bytes};
+use crate::record::{CellState, KeyHash, value_bytes};
 use crate::store::Txn;
 
 /// The keys of one partition during one [call](crate::Procedures::call). Reads see the call's own writes.
 ///
+/// A [cross-partition call](crate::CrossCall) has the keys of all partitions. Methods that take no key then refer to the
+/// partition of the key that was used last.
+///
 /// What a call reads and writes is charged against [`Settings::request_bytes`](crate::Settings::request_bytes). Over
 /// that limit its reads and writes fail, and the call ends with [`Failure::TooMuch`] whatever the procedure returns.
 pub struct Keys<'a, 's> {
-    partition: &'a mut Partition,
+    reach: Reach<'a>,
+    /// The namespace of the keys that the call names. With `None` it gives their stored names.
+    namespace: Option<Namespace>,
+    /// The partition of the call's first event.
+    first_written: Option<PartitionId>,
     txn: &'a mut Txn<'s>,
     writing: &'a mut Writing,
     access: Access,
@@ -65,8 +74,71 @@ pub type VisitCell<'v> = dyn FnMut(&[u8], &CellState) -> ControlFlow<()> + 'v;
 
 impl<'a, 's> Keys<'a, 's> {
     pub(super) fn new(partition: &'a mut Partition, txn: &'a mut Txn<'s>, writing: &'a mut Writing) -> Self {
-        let meter = Meter::new(partition.request_bytes);
-        Self { partition, txn, writing, access: Access::Writing, meter, delta_bytes: 0 }
+        Self::within(Reach::One(partition), txn, writing)
+    }
+
+    pub(super) fn within(reach: Reach<'a>, txn: &'a mut Txn<'s>, writing: &'a mut Writing) -> Self {
+        let meter = Meter::new(reach.current().request_bytes);
+        Self {
+            reach,
+            namespace: None,
+            first_written: None,
+            txn,
+            writing,
+            access: Access::Writing,
+            meter,
+            delta_bytes: 0,
+        }
+    }
+
+    pub(super) fn into_reach(self) -> Reach<'a> {
+        self.reach
+    }
+
+    /// Returns the stored name of a key, and makes its partition the current one.
+    #[inline]
+    fn locate<'k>(&self, key: &'k [u8]) -> Result<Cow<'k, [u8]>, StoreError> {
+        let stored = self.namespace.map_or(key.into(), |namespace| namespace.stored(key));
+        self.reach.enter_key(&stored).map(|()| stored)
+    }
+
+    /// Returns the namespace of the keys that the call names. With `None`, as at first, it gives their
+    /// [stored names](Namespace::stored).
+    #[must_use]
+    pub fn namespace(&self) -> Option<Namespace> {
+        self.namespace
+    }
+
+    /// Sets [`Keys::namespace`], and returns the previous one. Pages and notes always have stored names.
+    pub fn select(&mut self, namespace: Option<Namespace>) -> Option<Namespace> {
+        std::mem::replace(&mut self.namespace, namespace)
+    }
+
+    /// Returns whether the call has the keys of all partitions.
+    #[must_use]
+    pub fn has_all_partitions(&self) -> bool {
+        matches!(self.reach, Reach::Many(_))
+    }
+
+    /// Makes methods that take no key refer to this partition. Returns whether the call has its keys.
+    ///
+    /// # Errors
+    /// As [`Keys::read`].
+    pub fn enter(&self, partition: PartitionId) -> Result<bool, StoreError> {
+        self.reach.enter(partition)
+    }
+
+    /// Returns the number of events that the call has made so far.
+    #[must_use]
+    pub fn events(&self) -> usize {
+        self.writing.changes.len()
+    }
+
+    /// Returns the stored name of the first key that the call has changed. The dots in the answer to a cross-partition
+    /// call are those of this key's partition.
+    #[must_use]
+    pub fn first_written(&self) -> Option<&[u8]> {
+        self.writing.changes.first()?.place.key()
     }
 
     /// Lifts the memory limit, for a single write whose size the request itself bounds.
@@ -102,7 +174,7 @@ impl<'a, 's> Keys<'a, 's> {
     /// The partition.
     #[must_use]
     pub fn partition(&self) -> PartitionId {
-        self.partition.id
+        self.reach.current().id
     }
 
     /// Returns whether the call is read-only, as in [`Procedures::look`](crate::Procedures::look).
@@ -126,19 +198,19 @@ impl<'a, 's> Keys<'a, 's> {
     /// Returns this replica's clock for the partition.
     #[must_use]
     pub fn clock(&self) -> &Context {
-        self.partition.clock()
+        self.reach.current().clock()
     }
 
     /// Returns whether this is the only node, so that no write can be concurrent.
     #[must_use]
     pub fn is_alone(&self) -> bool {
-        self.partition.is_alone()
+        self.reach.current().is_alone()
     }
 
     /// Returns the dot of the next event. It is unique in the partition, and changes with each write.
     #[must_use]
     pub fn next_dot(&self) -> Dot {
-        self.partition.mint()
+        self.reach.current().mint()
     }
 
     /// Reads a key from this replica.
@@ -146,7 +218,8 @@ impl<'a, 's> Keys<'a, 's> {
     /// # Errors
     /// [`StoreError`] if a record cannot be read.
     pub fn read(&self, key: &[u8], read: &Read) -> Result<Found, StoreError> {
-        self.partition.read_metered(self.txn, key, read, &self.meter, self.now_ms())
+        let key = self.locate(key)?;
+        self.reach.current().read_metered(self.txn, &key, read, &self.meter, self.now_ms())
     }
 
     /// Returns a page of keys with their types, from a hash on, and the hash at which the next page starts. Omits keys
@@ -155,7 +228,7 @@ impl<'a, 's> Keys<'a, 's> {
     /// # Errors
     /// As [`Keys::read`].
     pub fn page(&self, from: KeyHash, count_keys: u32, conflicts_only: bool) -> Result<Page, StoreError> {
-        self.partition.page(self.txn, from, count_keys, conflicts_only, self.now_ms())
+        self.reach.current().page(self.txn, from, count_keys, conflicts_only, self.now_ms())
     }
 
     /// A page of keys as [`Keys::page`] gives it, with those that have only [notes](CellKind::Note) as well.
@@ -163,13 +236,41 @@ impl<'a, 's> Keys<'a, 's> {
     /// # Errors
     /// As [`Keys::read`].
     pub fn page_with_notes(&self, from: KeyHash, count_keys: u32) -> Result<Page, StoreError> {
-        self.partition.page_with_notes(self.txn, from, count_keys, self.now_ms())
+        self.reach.current().page_with_notes(self.txn, from, count_keys, self.now_ms())
     }
 
     /// Returns the number of unexpired keys in the partition.
     #[must_use]
     pub fn count(&self) -> u64 {
-        self.partition.count(self.txn, self.now_ms()).unwrap_or_else(|_| self.partition.live_keys())
+        self.reach.current().count(self.txn, self.now_ms()).unwrap_or_else(|_| self.reach.current().live_keys())
+    }
+
+    /// Counts the unexpired keys of each namespace in the partition, as [`Operation::Census`](crate::Operation) does.
+    ///
+    /// # Errors
+    /// As [`Keys::read`].
+    pub fn census(&self, with_ttls: bool) -> Result<[KeyCount; Namespace::COUNT], StoreError> {
+        self.reach.current().census(self.txn, with_ttls, self.now_ms())
+    }
+
+    /// Returns the stored names of up to `count` keys that expire at this time or later, with their expiry times, the
+    /// earliest first.
+    ///
+    /// # Errors
+    /// As [`Keys::read`].
+    pub fn expiring(&self, from_ms: u64, count: usize) -> Result<Vec<(u64, Vec<u8>)>, StoreError> {
+        Ok(self.reach.current().due_between(self.txn, (from_ms, u64::MAX), count)?.0)
+    }
+
+    /// Removes the partition's keys of a namespace, or with `None` of all.
+    ///
+    /// # Errors
+    /// As [`Keys::write`].
+    pub fn clear(&mut self, namespace: Option<Namespace>) -> Result<Written, Failure> {
+        let mut own = self.begin_write()?;
+        self.reach.current_mut().clear(self.txn, namespace, &mut own)?;
+        let written = own.written.clone();
+        self.end_write(own).map(|()| written)
     }
 
     /// Returns the digest of a key's live dots, or 0 if it is absent. Compare digests to detect a change.
@@ -180,7 +281,7 @@ impl<'a, 's> Keys<'a, 's> {
         if self.read(key, &Read::Summary)?.kind.is_none() {
             return Ok(0);
         }
-        self.partition.read_digest(self.txn, key, &Read::All)
+        self.reach.current().read_digest(self.txn, &self.locate(key)?, &Read::All)
     }
 
     /// Changes a key.
@@ -188,8 +289,8 @@ impl<'a, 's> Keys<'a, 's> {
     /// # Errors
     /// [`Failure`], among them that the key is of another type; then nothing is changed by this write.
     pub fn write(&mut self, key: &[u8], write: &Write) -> Result<Written, Failure> {
-        let mut own = self.begin_write()?;
-        self.partition.write_key(self.txn, key, write, &mut own)?;
+        let (mut own, key) = (self.begin_write()?, self.locate(key)?);
+        self.reach.current_mut().write_key(self.txn, &key, write, &mut own)?;
         let written = own.written.clone();
         self.end_write(own).map(|()| written)
     }
@@ -200,8 +301,8 @@ impl<'a, 's> Keys<'a, 's> {
     /// # Errors
     /// As [`Keys::write`].
     pub fn put_siblings(&mut self, key: &[u8], cell: &CellId, values: &[ByteString]) -> Result<(), Failure> {
-        let mut own = self.begin_write()?;
-        self.partition.put_siblings(self.txn, key, cell, values, &mut own)?;
+        let (mut own, key) = (self.begin_write()?, self.locate(key)?);
+        self.reach.current_mut().put_siblings(self.txn, &key, cell, values, &mut own)?;
         self.end_write(own)
     }
 
@@ -264,15 +365,31 @@ impl<'a, 's> Keys<'a, 's> {
         self.change(key, None, |partition, txn, open, own| partition.set_ttl_of(txn, open, (values, at_ms), own))
     }
 
+    /// Makes what is seen of a hash field expire at a time, or with `None` never. Every node needs
+    /// [`Capabilities::FIELD_TTLS`](crate::Capabilities::FIELD_TTLS).
+    ///
+    /// # Errors
+    /// As [`Keys::write`].
+    pub fn expire_field(&mut self, key: &[u8], field: &[u8], at_ms: Option<u64>) -> Result<(), Failure> {
+        self.change(key, None, |partition, txn, open, own| {
+            let cell = partition.load_cell(txn, open, CellId::field(field))?;
+            if cell.was_present {
+                partition.set_field_ttl(txn, open, cell, at_ms, own);
+            }
+            Ok(())
+        })
+    }
+
     fn change(
         &mut self,
         key: &[u8],
         wanted: Option<CellKind>,
         change: impl FnOnce(&mut Partition, &mut Txn<'_>, &mut OpenKey, &mut Writing) -> Result<(), StoreError>,
     ) -> Result<(), Failure> {
-        let mut own = self.begin_write()?;
-        self.partition
-            .change_key(self.txn, key, wanted, &mut own, |it, txn, open, own| Ok(change(it, txn, open, own)?))?;
+        let (mut own, key) = (self.begin_write()?, self.locate(key)?);
+        self.reach
+            .current_mut()
+            .change_key(self.txn, &key, wanted, &mut own, |it, txn, open, own| Ok(change(it, txn, open, own)?))?;
         self.end_write(own)
     }
 
@@ -282,11 +399,16 @@ impl<'a, 's> Keys<'a, 's> {
 
     /// Adds a write to the call, and checks the memory that the call's writes take.
     fn end_write(&mut self, mut own: Writing) -> Result<(), Failure> {
-        let is_alone = self.partition.is_alone();
+        let is_alone = self.reach.current().is_alone();
         for change in &mut own.changes {
             // No replica is sent these events, so a value that is rewritten many times is held only once.
             change.entry.take_if(|_| is_alone);
             self.delta_bytes += change.entry.as_ref().map_or(0, |entry| change.place.name_bytes() + value_bytes(entry));
+        }
+        // Dots of different partitions cannot be told apart.
+        let partition = self.partition();
+        if !own.changes.is_empty() && *self.first_written.get_or_insert(partition) != partition {
+            own.written.own = Observed::default();
         }
         self.writing.add(own);
         Ok(self.meter.check(self.delta_bytes.max(self.txn.put_bytes()))?)
@@ -298,8 +420,8 @@ impl<'a, 's> Keys<'a, 's> {
     /// # Errors
     /// As [`Keys::write`].
     pub fn put_new(&mut self, key: &[u8], kind: CellKind, name: Vec<u8>, value: &[u8]) -> Result<(), Failure> {
-        let mut own = self.begin_write()?;
-        self.partition.put_new(self.txn, key, CellId { kind, name }, value, &mut own)?;
+        let (mut own, key) = (self.begin_write()?, self.locate(key)?);
+        self.reach.current_mut().put_new(self.txn, &key, CellId { kind, name }, value, &mut own)?;
         self.end_write(own)
     }
 
@@ -310,9 +432,10 @@ impl<'a, 's> Keys<'a, 's> {
     /// # Errors
     /// As [`Keys::read`].
     pub fn outermost(&self, key: &[u8], kind: CellKind, start: Start<'_>) -> Result<Option<Vec<u8>>, StoreError> {
+        let stored = self.locate(key)?;
         let known = match start {
-            Start::First => self.partition.ends.borrow().first(key, kind).map(<[u8]>::to_vec),
-            Start::Last => self.partition.ends.borrow().last(key, kind).map(<[u8]>::to_vec),
+            Start::First => self.reach.current().ends.borrow().first(&stored, kind).map(<[u8]>::to_vec),
+            Start::Last => self.reach.current().ends.borrow().last(&stored, kind).map(<[u8]>::to_vec),
             Start::From(_) | Start::After(_) | Start::Before(_) => None,
         };
         if known.is_some() {
@@ -334,7 +457,8 @@ impl<'a, 's> Keys<'a, 's> {
 
     /// Adds the application's own note on a key, for [`Keys::take_notes`].
     pub fn note(&mut self, key: &[u8], what: &'static str) {
-        self.writing.notes.add(key, Noted::Own(what));
+        let stored = self.namespace.map_or(key.into(), |namespace| namespace.stored(key));
+        self.writing.notes.add(&stored, Noted::Own(what));
     }
 
     /// Takes the notes recorded so far, in order. There are none unless
@@ -354,10 +478,11 @@ impl<'a, 's> Keys<'a, 's> {
         start: Start<'_>,
         visit: &mut VisitCell<'_>,
     ) -> Result<(), StoreError> {
-        let Some(ttls) = self.partition.hiding(self.txn, key, self.now_ms())? else {
-            return self.partition.walk(self.txn, key, kind, start, visit);
+        let key = &*self.locate(key)?;
+        let Some(ttls) = self.reach.current().hiding(self.txn, key, self.now_ms())? else {
+            return self.reach.current().walk(self.txn, key, kind, start, visit);
         };
-        self.partition.walk(self.txn, key, kind, start, &mut |name, cell| {
+        self.reach.current().walk(self.txn, key, kind, start, &mut |name, cell| {
             let mut cell = cell.clone();
             hide(&ttls, kind, &mut cell, self.now_ms());
             if reading::is_present(&cell.live) { visit(name, &cell) } else { ControlFlow::Continue(()) }
@@ -366,8 +491,9 @@ impl<'a, 's> Keys<'a, 's> {
 
     /// The order of the cells of a kind that have not expired.
     fn with_order<R>(&self, key: &[u8], kind: CellKind, then: impl FnOnce(&Order) -> R) -> Result<R, StoreError> {
-        if self.partition.hiding(self.txn, key, self.now_ms())?.is_none() {
-            return self.partition.with_order(self.txn, key, kind, then);
+        let stored = self.locate(key)?;
+        if self.reach.current().hiding(self.txn, &stored, self.now_ms())?.is_none() {
+            return self.reach.current().with_order(self.txn, &stored, kind, then);
         }
         let mut draft = Draft::new(kind);
         self.walk(key, kind, Start::First, &mut |name, cell| {
@@ -497,72 +623,5 @@ impl Partition {
         let mut keys = Keys::new(self, txn, &mut writing).into_looking();
         let said = procedures.look(&call.0, &mut keys);
         keys.verdict(said).map(ByteString)
-    }
-
-    /// Passes the rank index of the cells of a kind to `then`, building it if none is cached.
-    pub(super) fn with_order<R>(
-        &self,
-        txn: &Txn<'_>,
-        key: &[u8],
-        kind: CellKind,
-        then: impl FnOnce(&Order) -> R,
-    ) -> Result<R, StoreError> {
-        if let Some(order) = self.orders.borrow_mut().get(key, kind) {
-            return Ok(then(order));
-        }
-        let mut draft = Draft::new(kind);
-        self.walk(txn, key, kind, Start::First, &mut |name, cell| {
-            draft.add(name, &cell.live);
-            ControlFlow::Continue(())
-        })?;
-        Ok(self.orders.borrow_mut().make(key, draft, then))
-    }
-
-    pub(super) fn walk(
-        &self,
-        txn: &Txn<'_>,
-        key: &[u8],
-        kind: CellKind,
-        start: Start<'_>,
-        visit: &mut VisitCell<'_>,
-    ) -> Result<(), StoreError> {
-        let path = |name: &[u8]| record::cell(self.id, key, &CellId { kind, name: name.to_vec() });
-        let prefix = path(b"");
-        let has_ends = kind.has_ends();
-        let (mut damaged, mut reached) = (None, None);
-        let mut each = |path: &[u8], bytes: &[u8]| match key::unpack_cell(bytes, &self.names) {
-            Ok(cell) if crdt::reading::is_present(&cell.live) => {
-                let name = &path[prefix.len()..];
-                if has_ends && reached.is_none() {
-                    reached = Some(name.to_vec());
-                }
-                visit(name, &cell)
-            }
-            Ok(_) => ControlFlow::Continue(()),
-            Err(error) => {
-                damaged = Some(error);
-                ControlFlow::Break(())
-            }
-        };
-        match start {
-            Start::First => {
-                let known = self.ends.borrow().first(key, kind).map(path);
-                txn.scan(&prefix, known.as_ref().unwrap_or(&prefix), &mut each)?;
-            }
-            Start::From(name) => txn.scan(&prefix, &path(name), &mut each)?,
-            Start::After(name) => txn.scan(&prefix, &[&path(name)[..], &[0]].concat(), &mut each)?,
-            Start::Last => {
-                // The exclusive bound is the smallest name after the last one.
-                let known = self.ends.borrow().last(key, kind).map(|last| [&path(last)[..], &[0]].concat());
-                txn.scan_back(&prefix, known.as_deref(), &mut each)?;
-            }
-            Start::Before(name) => txn.scan_back(&prefix, Some(&path(name)), &mut each)?,
-        }
-        match (start, reached) {
-            (Start::First, Some(name)) if damaged.is_none() => self.ends.borrow_mut().is_first(key, kind, &name),
-            (Start::Last, Some(name)) if damaged.is_none() => self.ends.borrow_mut().is_last(key, kind, &name),
-            _ => {}
-        }
-        damaged.map_or(Ok(()), Err)
     }
 }

@@ -12,7 +12,8 @@ use crate::context::Context;
 use crate::digest::hash_of;
 use crate::error::StoreError;
 use crate::id::{Actor, Cell, Dot};
-use crate::model::place::{CellId, Counts};
+use crate::model::place::{CellId, CellKind, Counts};
+use crate::partition::write::Put;
 use crate::partition::{OpenCell, OpenKey, Partition};
 use crate::record;
 use crate::store::Txn;
@@ -65,6 +66,8 @@ impl Partition {
     fn leaves_nothing(&self, txn: &Txn<'_>, open: Option<&OpenKey>, seen: &Context) -> Result<bool, StoreError> {
         let (prefix, records, residuals) = match open {
             Some(open) if open.is_lost || open.record.cells == 0 => return Ok(false),
+            // Its fields may be in the expiry index.
+            Some(open) if open.record.counts.of(CellKind::Field) > 0 && self.has_field_ttls(txn)? => return Ok(false),
             Some(OpenKey { key, record, .. }) => {
                 (record::cells(self.id, key), record.cells, record::residual(self.id, key, None))
             }
@@ -94,6 +97,11 @@ impl Partition {
                 }
                 _ => false,
             })
+    }
+
+    /// Returns whether the removal of a key would leave a counter reset.
+    pub(crate) fn has_counter(&self, txn: &Txn<'_>, key: &[u8]) -> Result<bool, StoreError> {
+        Ok(!self.see_cells(txn, &self.open(txn, key)?, &Put::Nothing, &mut Context::new())?.is_empty())
     }
 
     /// Returns whether this node can remove a key's cells, or with `None` all keys, without reading them.
@@ -146,9 +154,13 @@ impl Partition {
         for prefix in [record::keys(self.id), record::cells_of_all(self.id), record::expiry_index(self.id)] {
             txn.remove_prefix(&prefix);
         }
+        if self.has_field_ttls(txn)? {
+            txn.remove_prefix(&record::field_index(self.id));
+        }
+        self.meta.namespaced.0.clear();
         (self.meta.live_keys, self.dirty) = (0, true);
         self.sums.empty();
-        self.census.take();
+        self.forget_expiry_caches();
         self.ends.get_mut().clear();
         self.orders.get_mut().clear();
         Ok(true)

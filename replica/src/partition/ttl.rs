@@ -45,9 +45,9 @@ fn names_of((dot, entry): (&Dot, &Entry)) -> impl Iterator<Item = Dot> + use<> {
     std::iter::once(*dot).chain(Label::origin(dot, entry))
 }
 
-/// Returns whether the entry records an expiry. A sweep removes such an entry; the settling of resets does not.
+/// Returns whether the entry records an expiry or a field's TTL. A sweep removes such an entry; the settling of resets does not.
 pub(super) fn remembers_expiry(dot: &Dot, entry: &Entry) -> bool {
-    Label::all(dot, entry).any(|label| matches!(label, Label::Expired(_)))
+    Label::all(dot, entry).any(|label| matches!(label, Label::Expired(_) | Label::FieldTtl(_)))
 }
 
 impl Partition {

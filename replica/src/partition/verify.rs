@@ -16,6 +16,7 @@ use crate::error::StoreError;
 use crate::hash_tree::{FANOUT, HashTree, LEAVES, first_hash_of};
 use crate::id::{Cell, Dot, Entry, NodeId, Seen};
 use crate::message::{Change, KeyState, Ticket};
+use crate::model::namespace::{KeysByNamespace, Namespace};
 use crate::model::place::{CellId, CellKind, Place};
 use crate::operation::ByteString;
 use crate::pack::key;
@@ -41,6 +42,8 @@ pub(crate) struct Sums {
     pub(super) summary: Summary,
     /// The size of the key and cell records, once known.
     bytes: u64,
+    /// The number of cell records, once known.
+    cells: u64,
     scrub: Option<Pass>,
     /// The clock and root checksum at which each replica last matched.
     verified: BTreeMap<NodeId, (Context, u64)>,
@@ -69,13 +72,21 @@ struct Suspicion {
 #[derive(Clone, Copy, Debug)]
 struct Replaced {
     hash: u64,
+    namespace: Namespace,
     /// Whether the current scrub has passed it.
     is_passed: bool,
     /// Its digest before and after.
     digests: (u64, u64),
     /// Whether it was present, and is.
     present: (bool, bool),
-    grown_bytes: i64,
+    grown: Growth,
+}
+
+/// The change in the size of a key.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Growth {
+    pub(super) bytes: i64,
+    pub(super) cells: i64,
 }
 
 /// A scrub in progress, with the checksums of the keys that it has passed.
@@ -86,8 +97,10 @@ struct Pass {
     last: Option<Vec<u8>>,
     /// The number of present keys that it has passed.
     live_keys: u64,
-    /// Their total size.
+    namespaced: KeysByNamespace,
+    /// Their total size, and the number of their cell records.
     bytes: u64,
+    cells: u64,
 }
 
 /// The result of one scrub step.
@@ -131,8 +144,9 @@ impl Sums {
     pub(super) fn undo(&mut self) {
         self.is_undone = std::mem::take(&mut self.is_recording);
         for change in std::mem::take(&mut self.undo).into_iter().rev() {
-            let Replaced { digests: (before, after), present: (was, is), grown_bytes, .. } = change;
-            self.apply(Replaced { digests: (after, before), present: (is, was), grown_bytes: -grown_bytes, ..change });
+            let Replaced { digests: (before, after), present: (was, is), grown, .. } = change;
+            let grown = Growth { bytes: -grown.bytes, cells: -grown.cells };
+            self.apply(Replaced { digests: (after, before), present: (is, was), grown, ..change });
         }
     }
 
@@ -144,9 +158,16 @@ impl Sums {
     }
 
     /// Records a change in a key's digest, presence and size.
-    pub(crate) fn replace(&mut self, path: &[u8], hash: u64, digests: (u64, u64), present: (bool, bool), grown: i64) {
+    pub(super) fn replace(
+        &mut self,
+        path: &[u8],
+        (hash, namespace): (u64, Namespace),
+        digests: (u64, u64),
+        present: (bool, bool),
+        grown: Growth,
+    ) {
         let is_passed = self.scrub.as_ref().and_then(|pass| pass.last.as_deref()).is_some_and(|last| path <= last);
-        let change = Replaced { hash, is_passed, digests, present, grown_bytes: grown };
+        let change = Replaced { hash, namespace, is_passed, digests, present, grown };
         if self.is_recording {
             self.undo.push(change);
         }
@@ -154,13 +175,16 @@ impl Sums {
     }
 
     fn apply(&mut self, change: Replaced) {
-        let Replaced { hash, is_passed, digests: (before, after), present: (was, is), grown_bytes } = change;
-        self.bytes = self.bytes.saturating_add_signed(grown_bytes);
+        let Replaced { hash, namespace, is_passed, digests: (before, after), present: (was, is), grown } = change;
+        self.bytes = self.bytes.saturating_add_signed(grown.bytes);
+        self.cells = self.cells.saturating_add_signed(grown.cells);
         self.tree.iter_mut().for_each(|tree| tree.replace_hashed(hash, before, after));
         if let Some(pass) = self.scrub.as_mut().filter(|_| is_passed) {
             pass.tree.replace_hashed(hash, before, after);
             pass.live_keys = (pass.live_keys + u64::from(is)).saturating_sub(u64::from(was));
-            pass.bytes = pass.bytes.saturating_add_signed(grown_bytes);
+            pass.namespaced.note(namespace, (was, is));
+            pass.bytes = pass.bytes.saturating_add_signed(grown.bytes);
+            pass.cells = pass.cells.saturating_add_signed(grown.cells);
         }
     }
 }
@@ -174,6 +198,11 @@ impl Partition {
     /// Returns the size of the key and cell records, if a scrub has read them all since the start.
     pub(crate) fn bytes(&self) -> Option<u64> {
         self.sums.tree.as_ref().map(|_| self.sums.bytes)
+    }
+
+    /// Returns the size and the number of the key and cell records. Before the first scrub ends, they may be too low.
+    pub(crate) fn size(&self) -> (u64, u64) {
+        (self.sums.bytes, self.meta.live_keys + self.sums.cells)
     }
 
     /// Returns the paths of the keys that the scrub reads next: one more than `most`, if there are as many.
@@ -224,13 +253,13 @@ impl Partition {
             self.adopt_orphans(txn, None, &mut found)?;
             found.is_done = true;
             found.is_first = self.sums.tree.is_none();
-            let Pass { tree, live_keys, bytes, .. } = self.sums.scrub.take().unwrap_or_default();
+            let Pass { tree, live_keys, namespaced, bytes, cells, .. } = self.sums.scrub.take().unwrap_or_default();
             if self.sums.tree.as_ref().is_some_and(|known| *known != tree) {
                 found.damage.push("stored records no longer match their checksums".to_owned());
             }
-            (self.sums.tree, self.sums.bytes) = (Some(tree), bytes);
-            self.dirty |= self.meta.live_keys != live_keys;
-            self.meta.live_keys = live_keys;
+            (self.sums.tree, self.sums.bytes, self.sums.cells) = (Some(tree), bytes, cells);
+            self.dirty |= self.meta.live_keys != live_keys || self.meta.namespaced != namespaced;
+            (self.meta.live_keys, self.meta.namespaced) = (live_keys, namespaced);
         }
         Ok(found)
     }
@@ -238,9 +267,10 @@ impl Partition {
     /// Scrubs one key.
     fn pass(&mut self, txn: &mut Txn<'_>, path: Vec<u8>, found: &mut Scrubbed) -> Result<(), StoreError> {
         let key = record::key_in(&path)?.to_vec();
-        let (digest, is_present, bytes) = self.scrub_key(txn, &path, &key, found)?;
+        let (digest, is_present, (bytes, cells)) = self.scrub_key(txn, &path, &key, found)?;
         if let Some(pass) = &mut self.sums.scrub {
-            pass.bytes += bytes;
+            (pass.bytes, pass.cells) = (pass.bytes + bytes, pass.cells + cells);
+            pass.namespaced.note(Namespace::split(&key).0, (false, is_present));
             pass.tree.replace(&key, 0, digest);
             pass.live_keys += u64::from(is_present);
             pass.last = Some(path);
@@ -275,14 +305,15 @@ impl Partition {
         }
     }
 
-    /// Reads a key and all its cells, and corrects its record. Returns its digest, whether it is present, and its size.
+    /// Reads a key and all its cells, and corrects its record. Returns its digest, whether it is present, and its bytes
+    /// and cells.
     fn scrub_key(
         &mut self,
         txn: &mut Txn<'_>,
         path: &[u8],
         key: &[u8],
         found: &mut Scrubbed,
-    ) -> Result<(u64, bool, u64), StoreError> {
+    ) -> Result<(u64, bool, (u64, u64)), StoreError> {
         let name = || String::from_utf8_lossy(key).into_owned();
         // Leave an undecodable record in place until it is rewritten, so that it is not mistaken for a removal.
         let stored = txn.get(path)?;
@@ -291,7 +322,7 @@ impl Partition {
         if let Some(Err(why)) = stored {
             found.damage.push(format!("the record of key {:?} is unreadable ({why})", name()));
             self.unreadable.insert(path.to_vec());
-            return Ok((0, true, 0));
+            return Ok((0, true, (0, 0)));
         }
         let mut open = self.open(txn, key)?;
         let mut summary = self.sums.summary.clone();
@@ -324,7 +355,7 @@ impl Partition {
         if decodes && counts.of(CellKind::Score) >= INDEXED_FROM_SCORES {
             self.with_order(txn, key, CellKind::Score, |_| ())?;
         }
-        Ok((digest, is_present, bytes))
+        Ok((digest, is_present, (bytes, cells)))
     }
 
     /// Returns the root checksum if a comparison with this replica is due, and records the request.

@@ -11,13 +11,13 @@ use crate::message::Change;
 use crate::model::place::{CellId, CellKind, Place};
 use crate::operation::{ByteString, Failure, Observed, Write, Written};
 use crate::partition::cells::Digest;
-use crate::partition::cursor::{Cells, Records};
+use crate::partition::cursor::Cells;
 use crate::partition::noted::{Noted, Notes};
 use crate::partition::procedure::Procedures;
 use crate::partition::rank_index::{INDEXED_FROM_SCORES, Stand};
 use crate::partition::removal::is_of_counters;
 use crate::partition::{Keys, OpenCell, OpenKey, Partition};
-use crate::record::{self, value_bytes};
+use crate::record::value_bytes;
 use crate::store::Txn;
 
 /// The content that a write puts in place of the dots it has seen.
@@ -77,11 +77,11 @@ impl Partition {
         order: &Order<'_>,
     ) -> Result<(Written, Vec<Change>), Failure> {
         let watched = order.procedures.is_watched();
-        let notes = if watched { Notes::wanted() } else { Notes::default() };
-        let mut writing = Writing { notes, ..Writing::new(order.moment) };
+        let mut writing = Writing::noting(order.moment, watched);
         self.sums.note();
         let outcome = match order.write {
-            Write::Clear => self.clear(txn, &mut writing).map_err(Failure::from),
+            Write::Clear => self.clear(txn, None, &mut writing),
+            Write::ClearNamespace(namespace) => self.clear(txn, Some(*namespace), &mut writing),
             Write::Call(call) => {
                 let mut keys = Keys::new(self, txn, &mut writing);
                 let said = order.procedures.call(&call.0, &mut keys);
@@ -93,13 +93,18 @@ impl Partition {
             }
             write => self.write_key(txn, key, write, &mut writing),
         };
-        match outcome {
+        self.end_write(txn, outcome.as_ref().err());
+        outcome.map(|()| (writing.written, writing.changes))
+    }
+
+    /// Keeps or undoes the changes that a write has made to the checksums.
+    pub(super) fn end_write(&mut self, txn: &Txn<'_>, failure: Option<&Failure>) {
+        match failure {
             _ if txn.is_exhausted() => self.sums.undo(),
             // After a failure of the store, the checksums are recomputed.
-            Ok(()) | Err(Failure::Store(_)) => self.sums.settle(),
-            Err(_) => self.sums.undo(),
+            None | Some(Failure::Store(_)) => self.sums.settle(),
+            Some(_) => self.sums.undo(),
         }
-        outcome.map(|()| (writing.written, writing.changes))
     }
 
     /// A write to one key.
@@ -167,7 +172,12 @@ impl Partition {
         let mut ttls = self.ttls(txn, &open)?;
         let due = ttls.take_if(|ttls| ttls.passed(writing.now_ms()) > 0);
         // What has expired is removed only if the write is executed; one that takes every kind of key is.
-        let undo = (due.is_some() && wanted.is_some()).then(|| Box::new((txn.mark(), self.meta.clone(), self.dirty)));
+        let fields = self.due_fields(txn, &open, writing.now_ms())?;
+        let removes = due.is_some() || !fields.is_empty();
+        let undo = (removes && wanted.is_some()).then(|| Box::new((txn.mark(), self.meta.clone(), self.dirty)));
+        if !fields.is_empty() {
+            self.expire_fields(txn, &mut open, fields, writing)?;
+        }
         if let Some(due) = due {
             self.expire(txn, &mut open, &due, writing)?;
             ttls = self.ttls(txn, &open)?;
@@ -178,6 +188,7 @@ impl Partition {
             if let Some((mark, meta, dirty)) = undo.map(|undo| *undo) {
                 txn.go_back(&mark);
                 (self.meta, self.dirty) = (meta, dirty);
+                self.forget_expiry_caches();
                 self.ends.get_mut().clear();
                 self.orders.get_mut().forget_touched();
             }
@@ -253,7 +264,7 @@ impl Partition {
             }
             Write::RemoveKey if writing.moment.sweep.is_some() => {}
             Write::RemoveKey => self.remove_key(txn, open, &Put::Nothing, writing)?,
-            Write::Clear | Write::Call(_) => return Err(Failure::NotOfOneKey),
+            Write::Clear | Write::ClearNamespace(_) | Write::Call(_) => return Err(Failure::NotOfOneKey),
         }
         Ok(())
     }
@@ -417,38 +428,10 @@ impl Partition {
         self.put_resets(txn, open, resets, writing)
     }
 
-    /// Removes everything in the partition in one event.
-    fn clear(&mut self, txn: &mut Txn<'_>, writing: &mut Writing) -> Result<(), StoreError> {
-        // Skip the scan of a partition that was never written. As with a page of keys, it can be expensive.
-        if self.meta.live_keys == 0 && (self.meta.clock.is_empty() || self.keys(txn)?.is_empty()) {
-            return Ok(());
-        }
-        writing.written.changed = self.meta.live_keys;
-        let mut seen = self.meta.clock.clone();
-        seen.union(&self.meta.residual);
-        let (mut keys, mut resets) = (Records::new(record::keys(self.id)), Vec::new());
-        let is_unread = self.may_remove_unread(txn, None)?;
-        while !is_unread && let Some((path, stored)) = keys.next(txn)? {
-            let open = self.open_record(path, &stored)?;
-            let of_key = self.see_cells(txn, &open, &Put::Nothing, &mut seen)?;
-            resets.extend((!of_key.is_empty()).then_some((open.key, of_key)));
-        }
-        let change = Change { place: Place::Partition, dot: self.mint(), entry: None, seen };
-        self.remove_everything(txn, &change.seen)?;
-        self.add_to_clock(txn, change.dot, &change.place);
-        writing.own(change);
-        for (key, resets) in resets {
-            let mut open = self.open(txn, &key)?;
-            self.put_resets(txn, &mut open, resets, writing)?;
-            self.close(txn, open);
-        }
-        Ok(())
-    }
-
     /// Adds every live dot of the key to `seen`, and returns the counter resets that a removal must record. Residuals
     /// are not added: they apply only to their own key or cell, and may contain dots of other places that this node has
     /// not seen.
-    fn see_cells(
+    pub(super) fn see_cells(
         &self,
         txn: &Txn<'_>,
         open: &OpenKey,
@@ -470,7 +453,7 @@ impl Partition {
         Ok(resets)
     }
 
-    fn put_resets(
+    pub(super) fn put_resets(
         &mut self,
         txn: &mut Txn<'_>,
         open: &mut OpenKey,
@@ -569,7 +552,8 @@ fn kind_wanted(write: &Write) -> Option<CellKind> {
         | Write::PutObserved(id, ..)
         | Write::PutIfCurrent(id, ..) => Some(id.kind),
         // A removal of exactly what was read must work on every side of a type conflict.
-        Write::Set(_) | Write::RemoveObserved(..) | Write::RemoveKey | Write::Clear | Write::Call(_) => None,
+        Write::Set(_) | Write::RemoveObserved(..) | Write::RemoveKey => None,
+        Write::Clear | Write::ClearNamespace(_) | Write::Call(_) => None,
     }
 }
 
@@ -583,6 +567,10 @@ fn check_kind(open: &OpenKey, wanted: Option<CellKind>) -> Result<(), Failure> {
 impl Writing {
     pub(super) fn new(moment: Moment) -> Self {
         Self { moment, changes: Vec::new(), written: Written::default(), notes: Notes::default() }
+    }
+
+    pub(super) fn noting(moment: Moment, takes_notes: bool) -> Self {
+        Self { notes: if takes_notes { Notes::wanted() } else { Notes::default() }, ..Self::new(moment) }
     }
 
     pub(super) fn now_ms(&self) -> u64 {
@@ -613,7 +601,7 @@ impl Writing {
         }
     }
 
-    fn own(&mut self, change: Change) {
+    pub(super) fn own(&mut self, change: Change) {
         self.written.own.context.insert(change.dot);
         if let Some(Entry { content: Content::Tally(tally), .. }) = &change.entry {
             let view = Tallies::new([(&change.dot, tally)], []);

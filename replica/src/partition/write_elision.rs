@@ -29,9 +29,14 @@ impl Partition {
         self.shown.0.set(self.minted());
     }
 
+    /// Treats every event as observed as soon as it is minted, until [`Partition::show`].
+    pub(super) fn show_all(&self) {
+        self.shown.0.set(u64::MAX);
+    }
+
     /// Runs `work` with every event treated as observed as soon as it is minted.
     pub(crate) fn show_all_within<R>(&mut self, work: impl FnOnce(&mut Self) -> R) -> R {
-        self.shown.0.set(u64::MAX);
+        self.show_all();
         let done = work(self);
         self.show();
         done

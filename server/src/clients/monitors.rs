@@ -56,8 +56,8 @@ impl Monitors {
 
     /// Sends a command to all monitors. A monitor whose queue is full is disconnected, so that none misses a command
     /// silently.
-    pub(crate) fn show<'a>(&self, from: &str, words: impl Iterator<Item = &'a [u8]>) {
-        let line = Bytes::from(line(from, words));
+    pub(crate) fn show<'a>(&self, database: replica::Namespace, from: &str, words: impl Iterator<Item = &'a [u8]>) {
+        let line = Bytes::from(line(&format!("{database} {from}"), words));
         self.with(|all| {
             all.retain(|monitor| {
                 let is_told = monitor.subscriber.deliver_line(line.clone());
@@ -73,7 +73,7 @@ impl Monitors {
 /// `1339518083.107412 [0 127.0.0.1:60866] "keys" "*"`
 fn line<'a>(from: &str, words: impl Iterator<Item = &'a [u8]>) -> String {
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    let mut line = format!("{}.{:06} [0 {from}]", now.as_secs(), now.subsec_micros());
+    let mut line = format!("{}.{:06} [{from}]", now.as_secs(), now.subsec_micros());
     for word in words {
         line.push_str(" \"");
         for byte in &word[..word.len().min(WORD_BYTES)] {

@@ -1,6 +1,6 @@
 //! The event classes of keyspace notifications, and the current `notify-keyspace-events` setting.
 //!
-//! Events go to `__keyspace@0__:<key>` and `__keyevent@0__:<event>`; `node/notify.rs` publishes them. As in Redis
+//! Events go to `__keyspace@<db>__:<key>` and `__keyevent@<db>__:<event>`; `node/notify.rs` publishes them. As in Redis
 //! Cluster, each node reports its own work: the coordinator reports a write, and every node that merges reports the
 //! merge. With the flag `C`, writes are reported to the subscribers of all nodes. While notifications are off, a write
 //! costs one atomic load.
@@ -8,16 +8,16 @@
 use std::sync::atomic::{AtomicU16, Ordering};
 
 use crate::config::notify_flags::{
-    CONCURRENCY, EXPIRED, Flag, Flags, GENERIC, HASH, LIST, MISS, NEW, SET, SORTED, STREAM, STRING,
+    CONCURRENCY, EVICTED, EXPIRED, Flag, Flags, GENERIC, HASH, LIST, MISS, NEW, SET, SORTED, STREAM, STRING,
 };
 
 /// Every event, and its class.
 pub(crate) const EVENTS: &[(Flag, &[&str])] = &[
-    (GENERIC, &["del", "expire", "persist", "rename_from", "rename_to", "copy_to", "restore"]),
+    (GENERIC, &["del", "expire", "persist", "rename_from", "rename_to", "copy_to", "restore", "move_from", "move_to"]),
     (STRING, &["set", "setrange", "append", "incrby", "incrbyfloat", "setbit", "pfadd"]),
     (LIST, &["lpush", "rpush", "lpop", "rpop", "linsert", "lset", "lrem", "ltrim", "sortstore"]),
     (SET, &["sadd", "srem", "spop", "sinterstore", "sunionstore", "sdiffstore"]),
-    (HASH, &["hset", "hdel", "hincrby", "hincrbyfloat"]),
+    (HASH, &["hset", "hdel", "hincrby", "hincrbyfloat", "hexpire", "hpersist", "hexpired"]),
     (
         SORTED,
         &[
@@ -37,7 +37,21 @@ pub(crate) const EVENTS: &[(Flag, &[&str])] = &[
             "georadiusstore",
         ],
     ),
-    (STREAM, &["xadd", "xdel", "xtrim"]),
+    (
+        STREAM,
+        &[
+            "xadd",
+            "xdel",
+            "xtrim",
+            "xsetid",
+            "xgroup-create",
+            "xgroup-createconsumer",
+            "xgroup-delconsumer",
+            "xgroup-destroy",
+            "xgroup-setid",
+        ],
+    ),
+    (EVICTED, &["evicted"]),
     (EXPIRED, &["expired"]),
     (NEW, &["new"]),
     (MISS, &["keymiss"]),

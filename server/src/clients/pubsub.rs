@@ -29,7 +29,7 @@ enum What {
     /// A pub/sub message.
     Message { topic: Topic, pattern: Option<Bytes>, channel: Bytes, payload: Bytes },
     /// Invalidates a cached key, or all keys.
-    Void(Option<Bytes>),
+    Void(Option<Vec<Bytes>>),
     /// The client that was to receive invalidations has disconnected.
     RedirectionBroken(u64),
     /// A line for `MONITOR`.
@@ -37,9 +37,12 @@ enum What {
 }
 
 impl Delivery {
-    /// Creates an invalidation of one key, or of all keys.
-    pub(crate) fn void(key: Option<&[u8]>, waiting_bytes: Arc<AtomicUsize>) -> Self {
-        Self { what: What::Void(key.map(Bytes::copy_from_slice)), waiting_bytes }
+    /// Creates an invalidation of some keys, or of all.
+    pub(crate) fn void(keys: Option<&[&[u8]]>, waiting_bytes: Arc<AtomicUsize>) -> Self {
+        Self {
+            what: What::Void(keys.map(|keys| keys.iter().copied().map(Bytes::copy_from_slice).collect())),
+            waiting_bytes,
+        }
     }
 
     /// Creates the notice that client `to`, the target of invalidations, has disconnected.
@@ -52,7 +55,7 @@ impl Delivery {
             What::Message { pattern, channel, payload, .. } => {
                 payload.len() + channel.len() + pattern.as_ref().map_or(0, Bytes::len)
             }
-            What::Void(key) => key.as_ref().map_or(0, Bytes::len),
+            What::Void(keys) => keys.iter().flatten().map(Bytes::len).sum(),
             What::RedirectionBroken(_) => 0,
             What::Line(line) => line.len(),
         }
@@ -90,8 +93,8 @@ impl Delivery {
     }
 }
 
-fn voided(key: Option<Bytes>) -> Reply {
-    key.map_or(Reply::NullArray, |key| Reply::Array(vec![Reply::Bulk(key)]))
+fn voided(keys: Option<Vec<Bytes>>) -> Reply {
+    keys.map_or(Reply::NullArray, |keys| Reply::Array(keys.into_iter().map(Reply::Bulk).collect()))
 }
 
 /// The receiving end of a connection's push queue.

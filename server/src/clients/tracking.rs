@@ -5,11 +5,11 @@
 //! it is read, so that no change is missed, and a key that changed during the read is invalidated again after the
 //! reply.
 
-use std::collections::{BTreeMap, HashMap, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
-use replica::{Batch, NodeId, PartitionId, View};
+use replica::{Batch, Namespace, NodeId, PartitionId, View};
 
 use crate::clients::Client;
 use crate::clients::pubsub::Delivery;
@@ -20,6 +20,8 @@ pub(crate) const PREFIXES: usize = 1_024;
 const REMEMBERED_BYTES: usize = 128 * 1024 * 1024;
 /// The size charged for one reader of a key.
 const READER_BYTES: usize = 16;
+/// The most keys in one invalidation of a prefix.
+const MESSAGE_KEYS: usize = 1_024;
 /// Each newly tracked key sweeps this many keys for disconnected readers.
 const SWEPT_KEYS: usize = 2;
 
@@ -29,6 +31,8 @@ pub struct Tracking {
     tables: Mutex<Tables>,
     /// The number of tracking clients. At 0 the table is skipped.
     count: AtomicUsize,
+    /// The number of flushes in progress. Each ends with an invalidation of all keys, which covers every change meanwhile.
+    flushes: AtomicUsize,
 }
 
 #[derive(Debug, Default)]
@@ -135,7 +139,7 @@ impl Tracking {
         self.with(|tables| {
             tables.keep_readers(key, |reader, _| reader != id);
             if let Some(tracker) = tables.clients.get(&id) {
-                tracker.tell(Some(key));
+                tracker.tell(Some(&[key]));
             }
         });
     }
@@ -147,10 +151,37 @@ impl Tracking {
 
     /// Invalidates the keys that a batch changes. `writer` is the client that wrote all of them, if known.
     pub fn note(&self, batch: &Batch, writer: Option<u64>) {
-        if self.count() > 0 {
-            let changed: HashSet<&[u8]> = batch.keys().collect();
-            self.with(|tables| changed.into_iter().for_each(|key| tables.change(key, writer)));
+        self.note_all([batch], writer);
+    }
+
+    /// As [`Tracking::note`], for the batches of one command. As in Redis, a key is tracked by its name in all databases.
+    #[inline]
+    pub(crate) fn note_all<'b>(&self, batches: impl IntoIterator<Item = &'b Batch>, writer: Option<u64>) {
+        if self.notes_keys() {
+            let stored = batches.into_iter().flat_map(Batch::keys);
+            let changed: BTreeSet<&[u8]> = stored.map(|key| Namespace::split(key).1).collect();
+            self.with(|tables| tables.change(&Vec::from_iter(changed), writer));
         }
+    }
+
+    /// Returns whether changes are invalidated key by key now.
+    #[inline]
+    pub(crate) fn notes_keys(&self) -> bool {
+        self.count() > 0 && self.flushes.load(Ordering::SeqCst) == 0
+    }
+
+    /// Records that this node has begun to flush keys.
+    pub(crate) fn begin_flush(&self) {
+        self.flushes.fetch_add(1, Ordering::SeqCst);
+    }
+
+    /// Ends a flush, and sends every tracking client an invalidation of all keys.
+    pub(crate) fn end_flush(&self) {
+        self.flushes.fetch_sub(1, Ordering::SeqCst);
+        self.with(|tables| {
+            tables.clear();
+            tables.clients.values().for_each(|tracker| tracker.tell(None));
+        });
     }
 
     /// Handles a view change. A node that stops owning a partition no longer sees all changes, so it invalidates all
@@ -174,21 +205,24 @@ impl Tracking {
 }
 
 impl Tables {
-    fn change(&mut self, key: &[u8], writer: Option<u64>) {
+    /// Invalidates each key for its readers, and all keys of a prefix in one message for its followers.
+    fn change(&mut self, keys: &[&[u8]], writer: Option<u64>) {
         let untold = writer.filter(|id| self.clients.get(id).is_some_and(|tracker| tracker.own == Own::Untold));
-        // The writer may cache what it wrote, so it must be notified of the next change.
-        let keeps = untold.filter(|id| self.keys.get(key).is_some_and(|known| known.readers.contains(id)));
-        if let Some(id) = keeps {
-            self.keep_readers(key, |reader, _| reader != id);
-        }
-        self.void(key);
-        if let Some(id) = keeps {
-            self.remember(id, key);
+        for key in keys {
+            // The writer may cache what it wrote, so it must be notified of the next change.
+            let keeps = untold.filter(|id| self.keys.get(*key).is_some_and(|known| known.readers.contains(id)));
+            if let Some(id) = keeps {
+                self.keep_readers(key, |reader, _| reader != id);
+            }
+            self.void(key);
+            if let Some(id) = keeps {
+                self.remember(id, key);
+            }
         }
         for tracker in self.clients.values().filter(|tracker| Some(tracker.client.id) != untold) {
-            let prefixes = tracker.prefixes.iter().flatten();
-            if prefixes.into_iter().any(|prefix| key.starts_with(prefix)) {
-                tracker.tell(Some(key));
+            for prefix in tracker.prefixes.iter().flatten() {
+                let followed: Vec<&[u8]> = keys.iter().copied().filter(|key| key.starts_with(prefix)).collect();
+                followed.chunks(MESSAGE_KEYS).for_each(|keys| tracker.tell(Some(keys)));
             }
         }
     }
@@ -248,7 +282,7 @@ impl Tables {
     fn void(&mut self, key: &[u8]) {
         for id in self.forget(key) {
             if let Some(tracker) = self.clients.get(&id) {
-                tracker.tell(Some(key));
+                tracker.tell(Some(&[key]));
             }
         }
     }
@@ -256,8 +290,8 @@ impl Tables {
 
 impl Tracker {
     /// Sends an invalidation. A client that cannot be notified is disconnected, because its cache would go stale.
-    fn tell(&self, key: Option<&[u8]>) {
-        if self.inbox.inbox.send(|waiting| Delivery::void(key, waiting)) {
+    fn tell(&self, keys: Option<&[&[u8]]>) {
+        if self.inbox.inbox.send(|waiting| Delivery::void(keys, waiting)) {
             return;
         }
         let broken = |waiting| Delivery::redirection_broken(self.inbox.id, waiting);
@@ -313,7 +347,7 @@ mod tests {
         }
         assert_eq!(tracking.keys(), REMEMBERED_BYTES / KEY_BYTES - 1);
         assert!(tracking.remembers(1, &key(200)) && !tracking.remembers(1, &key(0)));
-        tracking.with(|tables| (74..=200).for_each(|n| tables.change(&key(n), None)));
+        tracking.with(|tables| (74..=200).for_each(|n| tables.change(&[&key(n)], None)));
         tracking.with(|tables| assert_eq!((tables.keys.len(), tables.turns.len(), tables.bytes), (0, 0, 0)));
     }
 
@@ -338,7 +372,7 @@ mod tests {
         tracking.enter(&reader, Arc::clone(&reader), None, Own::Told);
         tracking.enter(&follower, Arc::clone(&follower), Some(vec![b"a".to_vec()]), Own::Told);
         tracking.remember(1, b"a1", 10);
-        tracking.with(|tables| ["a1", "a1", "b1"].iter().for_each(|key| tables.change(key.as_bytes(), None)));
+        tracking.with(|tables| ["a1", "a1", "b1"].iter().for_each(|key| tables.change(&[key.as_bytes()], None)));
         assert_eq!(told(&mut read), [void("a1")]);
         assert_eq!(told(&mut followed), [void("a1"), void("a1")]);
         assert!(!tracking.remembers(1, b"a1"));

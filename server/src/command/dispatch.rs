@@ -6,17 +6,19 @@ use replica::{Failure, Keys};
 
 use crate::clients::pause::Paused;
 use crate::command::admin::tracking;
+use crate::command::data::sorting::reads_other_slots;
 use crate::command::dot::modes;
-use crate::command::limits::check_length;
+use crate::command::limits::{check_length, check_name};
 use crate::command::monitoring::{self, is_barred};
-use crate::command::requests::call;
+use crate::command::requests::{call, call_across};
 use crate::command::spec::flags::Flags;
 use crate::command::spec::registry::{self, Reentry, inner_of, known};
-use crate::command::spec::{Command, keyless};
+use crate::command::spec::{Command, KeySpec, NO_KEYS, ONE_KEY, SECOND, effects, keyless};
 use crate::command::{authorize, events, table, transactions};
 use crate::config::MAX_NAME_BYTES;
 use crate::node::Node;
 use crate::request::arguments::Arguments;
+use crate::request::call::{Call, encode_command};
 use crate::request::options;
 use crate::request::session::Session;
 use crate::request::step::Step;
@@ -50,13 +52,17 @@ pub fn run(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -
 /// Like [`run`], but without showing the command to monitors. `DOT.WITH` uses it for its inner command.
 pub(super) fn run_inner(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
     node.stats.command();
-    session.family = Family::NONE;
+    (session.family, session.counted_as) = (Family::NONE, None);
     if is_http(arguments.get(0)) {
         session.closing = true;
         return Reply::error("ERR HTTP request on the RESP port, possibly from a web page: closing the connection")
             .into();
     }
-    let command = match check(arguments, session, node) {
+    let checked = check(arguments, session, node);
+    if let Some(command) = checked.is_err().then(|| registry::find(arguments.get(0))).flatten() {
+        node.stats.calls.reject(command.counted_as(arguments));
+    }
+    let command = match checked {
         Ok(command) => command,
         Err(refused) if arguments.is(0, "EXEC") => return transactions::abort_exec(&refused, session).into(),
         Err(refused) => {
@@ -66,10 +72,14 @@ pub(super) fn run_inner(arguments: &Arguments<'_>, session: &mut Session, node: 
     };
     session.client.begin(command.name, session.now);
     session.family = command.family;
+    if node.tracks_use() && session.touches && !command.has(Flags::NO_TOUCH) {
+        node.touch(command.keys_in(arguments).unwrap_or_default());
+    }
     let ends = || options::inner(arguments).is_some_and(|inner| inner.is(0, "EXEC"));
     if session.transaction.is_some() && !command.has(Flags::NO_QUEUE) && !ends() {
-        return transactions::queue(command, arguments, session, node).into();
+        return transactions::queue(command, arguments, session).into();
     }
+    session.counted_as = Some(command.counted_as(arguments));
     let begin = |session: &mut Session| {
         let read = modes::strings_read(command, arguments, session);
         let step = start(command, arguments, session, node);
@@ -98,7 +108,10 @@ fn check(arguments: &Arguments<'_>, session: &Session, node: &Node) -> Result<&'
             command.name.to_ascii_lowercase()
         )));
     }
-    Ok(command)
+    let queued = || session.transaction.as_ref().filter(|_| command.name == "EXEC");
+    let adds_data =
+        |_: &Reply| command.denies_oom(arguments) || queued().is_some_and(|it| effects::any_adds_data(&it.commands));
+    node.out_of_memory().filter(adds_data).map_or(Ok(command), Err)
 }
 
 pub(super) fn start(command: &Command, arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
@@ -107,9 +120,40 @@ pub(super) fn start(command: &Command, arguments: &Arguments<'_>, session: &mut 
         return Reply::array(lines).into();
     }
     match command.on_connection {
-        Some(run) => run(arguments, session, node),
+        Some(run) => as_one_call(command, arguments, session, node).unwrap_or_else(|| run(arguments, session, node)),
         None => call(arguments, session, node),
     }
+}
+
+/// Returns whether a command can have keys in several slots.
+#[inline]
+fn has_several_keys(command: &Command) -> bool {
+    !matches!(command.keys, NO_KEYS | ONE_KEY | SECOND) || command.has(Flags::MOVABLE_KEYS)
+}
+
+/// On a single node, executes a command whose keys are in several slots as one atomic call. With `RECEIPT` each key keeps
+/// a request of its own.
+#[inline]
+fn as_one_call(command: &Command, arguments: &Arguments<'_>, session: &Session, node: &Arc<Node>) -> Option<Step> {
+    if !has_several_keys(command) || !node.spans_slots() || session.coverage.is_some() {
+        return None;
+    }
+    // These handlers need the connection, and make any such call themselves.
+    if command.has(Flags::NO_SCRIPT.and(Flags::BLOCKING)) || command.group == "pubsub" {
+        return None;
+    }
+    let keys = command.keys_in(arguments).ok()?;
+    if node.slots.are_together(keys.iter().copied()) && !reads_other_slots(arguments, node) {
+        return None;
+    }
+    if let Some(refused) = keys.iter().find_map(|key| check_name(node, key).err()) {
+        return Some(refused.into());
+    }
+    let call = match session.user.may_do_all() {
+        true => encode_command(arguments),
+        false => Call::Command(arguments.to_kept()).on_behalf_of(&session.user).encode(),
+    };
+    Some(call_across(&keys, call, command.has(Flags::WRITE), session, node))
 }
 
 // On the coordinator
@@ -120,8 +164,9 @@ pub(super) fn start(command: &Command, arguments: &Arguments<'_>, session: &mut 
 /// The store failed, the call exceeded its memory limit, or a script was stopped. The batch must be rolled back.
 pub(crate) fn execute(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) -> Result<Reply, Failure> {
     // The session is built lazily: an unrestricted user needs no ACL check.
+    let database = keys.namespace().unwrap_or_default();
     let session = || {
-        let session = Session::without_connection();
+        let session = Session { database, ..Session::without_connection() };
         match arguments.asker() {
             Some(asker) => Session { user: Arc::clone(asker), ..session },
             None => session,
@@ -133,27 +178,38 @@ pub(crate) fn execute(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: 
         false => Ok(command),
     };
     let command = match known(arguments).and_then(permitted) {
-        // A keyless command never runs on another node, whichever node sent it.
-        Ok(command) => {
-            match [Some(command), inner_of(arguments)].into_iter().flatten().find(|it| it.is_node_local(node)) {
-                Some(of_its_node) => return Ok(keyless(of_its_node)),
-                None => command,
-            }
-        }
+        Ok(command) => command,
         Err(refused) => return Ok(refused),
     };
+    // A command that changes a node never runs on another node, whichever node sent it.
+    let is_misplaced = |command: &&Command| match command.has(Flags::ALL_KEYS) {
+        true => !keys.has_all_partitions() && !node.slots.are_one(),
+        false => command.is_node_local() && !command.has(Flags::DESCRIBES_NODE),
+    };
+    if let Some(misplaced) = [Some(command), inner_of(arguments)].into_iter().flatten().find(is_misplaced) {
+        return Ok(keyless(misplaced));
+    }
     let named = match command.keys_in(arguments) {
         Ok(named) => named,
         Err(refused) => return Ok(refused),
     };
-    if let Some(key) = named.iter().find(|key| node.slots.partition_of(key) != keys.partition()) {
+    if let Some(key) =
+        named.iter().find(|key| !keys.has_all_partitions() && node.slots.partition_of(key) != keys.partition())
+    {
         return Ok(Reply::error(format!(
-            "CROSSSLOT Keys in request don't hash to the same slot: '{}' is in another slot; declare a script's keys (EVAL script 1 key) and keep them in one slot, or create the cluster with --one-slot",
+            "CROSSSLOT Keys in request don't hash to the same slot: '{}' is in another slot; declare a script's keys (EVAL script 1 key) and keep them in one slot with a {{hash tag}} or DOT.BUCKET SET prefix ONESLOT, or create the cluster with --one-slot",
             String::from_utf8_lossy(&key[..key.len().min(64)])
         )));
     }
     if let Some(refused) = named.iter().find_map(|key| check_length(key, MAX_NAME_BYTES).err()) {
         return Ok(refused);
+    }
+    if command.has(Flags::WRITE) && named.iter().any(|key| node.slots.is_closed(key)) {
+        return Ok(Reply::error("TRYAGAIN the bucket of this key is changing its slot"));
+    }
+    // Handlers take dots and clocks from the current partition.
+    if let Some(first) = named.first().filter(|_| keys.has_all_partitions()) {
+        keys.enter(node.slots.partition_of(first))?;
     }
     let held_bytes = keys.charged_bytes();
     let reply =
@@ -197,6 +253,25 @@ fn is_http(name: &[u8]) -> bool {
 pub fn is_in_turn(arguments: &Arguments<'_>) -> bool {
     let is_so = |arguments: &Arguments<'_>| find(arguments.get(0)).is_some_and(|command| command.has(Flags::IN_TURN));
     is_so(arguments) || options::inner(arguments).is_some_and(|inner| is_so(&inner))
+}
+
+/// Returns the keys of a command, or `None` if it is unknown or malformed.
+pub(crate) fn keys_of<'a>(arguments: &Arguments<'a>) -> Option<Vec<&'a [u8]>> {
+    install();
+    known(arguments).and_then(|command| command.keys_in(arguments)).ok()
+}
+
+/// Returns whether the command may add data, and so waits for eviction.
+pub(crate) fn may_add_data(arguments: &Arguments<'_>) -> bool {
+    let command = inner_of(arguments).or_else(|| find(arguments.get(0)));
+    command.is_some_and(|command| command.has(Flags::DENY_OOM) || command.name == "EXEC")
+}
+
+/// Returns whether the command may become a call on several slots, which does not queue behind earlier requests.
+pub(crate) fn may_cross(arguments: &Arguments<'_>, node: &Node) -> bool {
+    let command = || inner_of(arguments).or_else(|| find(arguments.get(0)));
+    node.spans_slots()
+        && command().is_some_and(|it| has_several_keys(it) && (arguments.len() > 2 || it.keys == KeySpec::Scripted))
 }
 
 /// Returns whether `CLIENT PAUSE` delays the command. `CLIENT` and authentication are exempt, so that a pause can be

@@ -9,5 +9,6 @@ pub(crate) mod export;
 pub(super) mod faults;
 pub(super) mod layout;
 pub(crate) mod modes;
+mod slot_buckets;
 pub(super) mod status;
 pub(crate) mod with;

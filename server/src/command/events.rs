@@ -14,6 +14,7 @@ use crate::resp::Reply;
 fn tells(command: &Command) -> bool {
     command.has(Flags::WRITE)
         && command.group != "scripting"
+        && !command.notes_own_events()
         && (command.on_coordinator.is_some() || !command.has(Flags::IN_TURN))
 }
 
@@ -31,9 +32,9 @@ pub(super) fn around<'a>(
     named.sort_unstable();
     named.dedup();
     let before = named.iter().map(|key| Shape::of(keys, key)).collect::<Result<Vec<_>, _>>()?;
-    let dot = keys.next_dot();
+    let events = keys.events();
     let reply = run(keys)?;
-    let wrote = keys.next_dot() != dot;
+    let wrote = keys.events() != events;
     let mut changed = Vec::with_capacity(named.len());
     for (key, before) in named.into_iter().zip(before) {
         changed.push(Changed { key, before, after: Shape::of(keys, key)? });
@@ -51,10 +52,10 @@ pub(crate) fn around_call(
     run: impl FnOnce(&mut Keys<'_, '_>) -> Result<Reply, Failure>,
 ) -> Result<Reply, Failure> {
     let Some(event) = event(name).filter(|_| keys.takes_notes()) else { return run(keys) };
-    let (before, dot) = (Shape::of(keys, key)?, keys.next_dot());
+    let (before, events) = (Shape::of(keys, key)?, keys.events());
     let reply = run(keys)?;
     let changed = Changed { key, before, after: Shape::of(keys, key)? };
-    let (wrote, stays) = (keys.next_dot() != dot, changed.after.kind.is_some());
+    let (wrote, stays) = (keys.events() != events, changed.after.kind.is_some());
     if changed.is_new() || (wrote && stays && matches!(event, "rename_to" | "copy_to")) {
         keys.note(key, "new");
     }
@@ -107,6 +108,6 @@ fn event_of(write: &Write, written: &Written, changed: &Changed<'_>) -> Option<&
         Write::RemoveObserved(CellId { kind, .. }, _) => {
             removal(*kind).filter(|_| changed.after.cells < changed.before.cells)
         }
-        Write::RemoveKey | Write::Clear | Write::Call(_) => None,
+        Write::RemoveKey | Write::Clear | Write::ClearNamespace(_) | Write::Call(_) => None,
     }
 }

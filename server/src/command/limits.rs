@@ -4,7 +4,7 @@ use replica::{ByteString, Capabilities};
 
 use crate::config::MAX_NAME_BYTES;
 use crate::keyspace::dump::{Contents, Dump};
-use crate::keyspace::stream::{self, EntryId, group};
+use crate::keyspace::stream::{self, group};
 use crate::node::Node;
 use crate::request::arguments::Arguments;
 use crate::resp::Reply;
@@ -91,6 +91,13 @@ impl Dump {
                 };
                 fields.iter().try_for_each(both)?;
             }
+            Contents::ExpiringHash(fields) => {
+                cells = fields.len();
+                node.require(Capabilities::FIELD_TTLS, "has no TTLs of fields")?;
+                fields
+                    .iter()
+                    .try_for_each(|(field, value, _)| check_member(node, &field.0).and(check_value(node, &value.0)))?;
+            }
             Contents::Sorted(members) => {
                 cells = members.len();
                 scores_are_numbers = members.iter().all(|(_, score)| !score.is_nan());
@@ -103,9 +110,11 @@ impl Dump {
             Contents::Stream(entries) => {
                 cells = entries.len();
                 let is_sound = |(name, fields): &(ByteString, ByteString)| {
-                    let is_entry = EntryId::from_name(&name.0).is_some() && stream::unpack(&fields.0).is_some();
-                    is_entry || group::note_beside_entries(&name.0).is_some()
+                    stream::is_cell(&name.0, &fields.0) || group::note_beside_entries(&name.0).is_some()
                 };
+                if entries.iter().any(|(name, _)| name.0 == stream::state::NAME) {
+                    node.require(Capabilities::STREAM_STATE, "keeps no state of streams")?;
+                }
                 if !entries.iter().all(is_sound) {
                     return Err(Reply::error("ERR Bad data format"));
                 }

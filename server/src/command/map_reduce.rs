@@ -3,13 +3,14 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use replica::{ByteString, CellKind, Failure, Keys, Mapped};
+use replica::{ByteString, CellKind, Failure, Keys, Mapped, Namespace};
 use serde::{Deserialize, Serialize};
 
 use crate::command::scripting::{Reach, Script, execute_script};
 use crate::glob;
 use crate::keyspace::merge_report::type_name;
 use crate::node::Node;
+use crate::request::values::within;
 use crate::resp::{Reply, parse_integer};
 
 /// The time limit for one call of a map or reduce script.
@@ -42,7 +43,7 @@ pub enum What {
 
 /// Builds a script without a user: the ACL check has already required read access to every key.
 fn script(source: &[u8]) -> Script<'_> {
-    Script { source, asker: None, reach: Reach::Keys, function: None, limit: SCRIPT_TIME }
+    Script { source, asker: None, reach: Reach::Keys, function: None, limit: SCRIPT_TIME, allows_oom: false }
 }
 
 impl Job {
@@ -53,8 +54,16 @@ impl Job {
         ByteString(postcard::to_allocvec(self).unwrap_or_default())
     }
 
-    fn decode(bytes: &[u8]) -> Result<Self, Failure> {
-        postcard::from_bytes(bytes).map_err(|_| Failure::NotUnderstood)
+    /// Encodes the job for the keys of a database. Its number follows the job, unless it is 0.
+    pub(crate) fn encode_for(&self, database: Namespace) -> ByteString {
+        let mut encoded = self.encode();
+        encoded.0.extend(Some(u8::from(database)).filter(|number| *number > 0));
+        encoded
+    }
+
+    fn decode(bytes: &[u8]) -> Result<(Self, Namespace), Failure> {
+        let (job, rest) = postcard::take_from_bytes(bytes).map_err(|_| Failure::NotUnderstood)?;
+        Ok((job, Namespace::new(rest.first().copied().unwrap_or(0)).ok_or(Failure::NotUnderstood)?))
     }
 }
 
@@ -65,15 +74,15 @@ pub(crate) fn map(
     keys: &mut Keys<'_, '_>,
     node: &Arc<Node>,
 ) -> Result<Mapped, Failure> {
-    let Job { pattern, what } = Job::decode(job)?;
-    if pattern.is_some_and(|pattern| !glob::matches(&pattern.0, key)) {
+    let ((Job { pattern, what }, wanted), (database, key)) = (Job::decode(job)?, Namespace::split(key));
+    if database != wanted || pattern.is_some_and(|pattern| !glob::matches(&pattern.0, key)) {
         return Ok(Mapped::new());
     }
     match what {
         What::Count => Ok(vec![(type_name(kind).as_bytes().into(), b"1".to_vec().into())]),
         What::Scripts { map, .. } => {
             let words: (&[&[u8]], &[&[u8]]) = (&[key], &[type_name(kind).as_bytes()]);
-            pairs(execute_script(&script(&map.0), words, Some(keys), node)?)
+            pairs(within(Some(database), keys, |keys| execute_script(&script(&map.0), words, Some(keys), node))?)
         }
         What::Own(job) => node.application.map(&job.0, key, kind, keys),
     }
@@ -86,7 +95,7 @@ pub(crate) fn reduce(
     other: ByteString,
     node: &Arc<Node>,
 ) -> Result<ByteString, Failure> {
-    match Job::decode(job)?.what {
+    match Job::decode(job)?.0.what {
         What::Count => {
             let number = |text: &ByteString| parse_integer(&text.0).unwrap_or(0);
             Ok((number(&one) + number(&other)).to_string().into_bytes().into())

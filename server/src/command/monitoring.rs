@@ -27,14 +27,14 @@ pub(crate) fn show(arguments: &Arguments<'_>, session: &Session, node: &Node) {
             && authorize::may(&session.user, command, arguments).is_ok()
     };
     if known(arguments).is_ok_and(is_executed) {
-        node.monitors.show(&session.client.address, redacted(arguments).into_iter());
+        node.monitors.show(session.database, &session.client.address, redacted(arguments).into_iter());
     }
 }
 
 /// Shows a command that a script has called.
-pub(crate) fn show_scripts(arguments: &Arguments<'_>, node: &Node) {
+pub(crate) fn show_scripts(arguments: &Arguments<'_>, database: replica::Namespace, node: &Node) {
     if node.monitors.are_there() && !is_admin_command(arguments) {
-        node.monitors.show("lua", redacted(arguments).into_iter());
+        node.monitors.show(database, "lua", redacted(arguments).into_iter());
     }
 }
 

@@ -9,25 +9,29 @@ use std::time::{Duration, Instant};
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
 use replica::{
-    Answer, ByteString, CellId, CellKind, Failure, Found, Keys, Mapped, Observed, Operation, PartitionId, Procedures,
-    Read, Receipt, Request, Sweep, Write, Written,
+    Answer, ByteString, CellId, CellKind, Failure, Found, KeyHash, Keys, Mapped, Namespace, Observed, Operation,
+    PartitionId, Procedures, Read, Receipt, Request, Sweep, Write, Written,
 };
 
 use crate::acl::{Rights, User};
 use crate::clients::notifications::Notifications;
 use crate::command::data::{key_pages, sorted};
-use crate::command::events;
 use crate::command::map_reduce::{self, Job};
 use crate::command::spec::registry::reentry;
+use crate::command::{events, eviction};
 use crate::keyspace::dump::Dump;
 use crate::node::Node;
 use crate::node::publish::{on_commit, publishing_on_commit};
 use crate::request::arguments::Arguments;
-use crate::request::call::{Call, Conditions, Plain};
+use crate::request::call::{self, Call, Conditions, Plain};
+use crate::request::values::within;
 use crate::resp::Reply;
 
 /// The time after which a page of a coverage query ends, once its current key is done. Clients wait meanwhile.
 const PAGE_TIME: Duration = Duration::from_millis(2);
+
+/// The keys in each page of the search for a key of a bucket.
+const CONFIRMED_KEYS: u32 = 1_000;
 
 /// The [`Procedures`] that execute a node's commands.
 #[derive(Clone)]
@@ -58,7 +62,8 @@ impl std::fmt::Debug for Commands {
 impl Procedures for Commands {
     fn call(&self, call: &[u8], keys: &mut Keys<'_, '_>) -> Result<Vec<u8>, Failure> {
         let node = self.node()?;
-        let said = publishing_on_commit(&node, || reply_to(call, keys, &node))?;
+        let mut said = publishing_on_commit(&node, || reply_to(call, keys, &node))?;
+        said.extend(keys.first_written().filter(|_| keys.has_all_partitions()).unwrap_or_default());
         notify(keys, &node);
         Ok(said)
     }
@@ -68,7 +73,7 @@ impl Procedures for Commands {
     }
 
     fn may_be_repeated(&self, call: &[u8]) -> bool {
-        let call = match postcard::from_bytes(call) {
+        let call = match postcard::from_bytes(call::open(call).1) {
             Ok(Call::OnBehalfOf { call, .. }) => postcard::from_bytes(&call.0),
             call => call,
         };
@@ -113,12 +118,11 @@ fn notify(keys: &mut Keys<'_, '_>, node: &Node) {
 
 /// Executes an encoded call, and encodes its reply.
 fn reply_to(call: &[u8], keys: &mut Keys<'_, '_>, node: &Arc<Node>) -> Result<Vec<u8>, Failure> {
-    let reply = if let Ok(Plain::Command(words)) = postcard::from_bytes(call) {
-        (reentry().execute)(&Arguments::from_call(&words), keys, node)?
-    } else {
-        let call = postcard::from_bytes(call).map_err(|_| Failure::NotUnderstood)?;
-        execute(&call, None, keys, node)?
-    };
+    let (database, call) = call::open(call);
+    let reply = within(Some(database), keys, |keys| match postcard::from_bytes(call) {
+        Ok(Plain::Command(words)) => (reentry().execute)(&Arguments::from_call(&words), keys, node),
+        Err(_) => execute(&postcard::from_bytes(call).map_err(|_| Failure::NotUnderstood)?, None, keys, node),
+    })?;
     Ok(postcard::to_allocvec(&reply).unwrap_or_default())
 }
 
@@ -135,12 +139,14 @@ fn execute(
             let call = postcard::from_bytes(&call.0).map_err(|_| Failure::NotUnderstood)?;
             execute(&call, Some(&User::with_rights(user, rights)), keys, node)
         }
-        Call::Own(call) if keys.may_only_look() => node.application.look(&call.0, keys).map(Reply::bulk),
-        Call::Own(call) => node.application.call(&call.0, keys).map(Reply::bulk),
+        Call::Own(call) if keys.may_only_look() => {
+            within(None, keys, |keys| node.application.look(&call.0, keys)).map(Reply::bulk)
+        }
+        Call::Own(call) => within(None, keys, |keys| node.application.call(&call.0, keys)).map(Reply::bulk),
         Call::Command(command) => (reentry().execute)(&Arguments::kept(command).on_behalf_of(asker), keys, node),
         Call::Transaction { watched, commands } => {
             for (key, digest) in watched {
-                if keys.digest(&key.0)? != *digest {
+                if within(None, keys, |keys| keys.digest(&key.0))? != *digest {
                     return Ok(Reply::NullArray);
                 }
             }
@@ -148,7 +154,7 @@ fn execute(
             let replies = words.map(|words| (reentry().execute)(&words, keys, node));
             replies.collect::<Result<_, _>>().map(Reply::Array).map_err(aborted)
         }
-        Call::Watch(key) => Ok(Reply::Integer(keys.digest(&key.0)? as i64)),
+        Call::Watch(key) => Ok(Reply::Integer(within(None, keys, |keys| keys.digest(&key.0))? as i64)),
         Call::Store(key, dump, conditions) => store(key, dump, *conditions, keys, node),
         Call::Forget(key, cells) => forget(key, cells, keys),
         Call::StoreAs(event, key, dump, conditions) => {
@@ -157,7 +163,25 @@ fn execute(
         Call::AllKeys(from, count) => key_pages::page_of_all_keys(*from, *count, keys),
         Call::Ranged(command) => ranged(&Arguments::kept(command), keys, node),
         Call::ForgetAs(event, key, cells) => events::around_call(event, &key.0, keys, |keys| forget(key, cells, keys)),
+        Call::Sample(count, policy) => within(None, keys, |keys| eviction::sample(*count, policy, keys, node)),
+        Call::ConfirmBucket(prefix, bits) => confirm_bucket(&prefix.0, *bits, keys, node),
     }
+}
+
+fn confirm_bucket(prefix: &[u8], bits: u8, keys: &Keys<'_, '_>, node: &Node) -> Result<Reply, Failure> {
+    let bucket = node.slots.bucket(prefix);
+    let mut next = (bucket.bits() == bits && bucket.is_closed).then_some(KeyHash(0));
+    while let Some(from) = next {
+        let page;
+        (page, next) = keys.page_with_notes(from, CONFIRMED_KEYS)?;
+        if let Some(key) = page.iter().map(|(key, _)| Namespace::split(&key.0).1).find(|key| key.starts_with(prefix)) {
+            return Ok(Reply::error(format!(
+                "ERR a bucket can change its slot only while it has no keys, and it has '{}'; nothing was changed",
+                key[..key.len().min(64)].escape_ascii()
+            )));
+        }
+    }
+    Ok(Reply::Integer((bucket.bits() == bits).into()))
 }
 
 /// Marks the error of a stopped script as that of its whole transaction, which is rolled back with it.
@@ -200,9 +224,14 @@ fn forget(
 /// # Errors
 /// [`Failure::Store`]: the batch must be rolled back.
 pub(crate) fn answer(request: &Request, keys: &mut Keys<'_, '_>, node: &Arc<Node>) -> Result<Answer, Failure> {
-    if request.partition != keys.partition() {
+    if !keys.enter(request.partition)? {
         return Ok(Answer::Failed(Failure::NotOfOneKey));
     }
+    within(None, keys, |keys| answer_stored(request, keys, node))
+}
+
+/// Like [`answer`], given keys that take stored names, as a request has them.
+fn answer_stored(request: &Request, keys: &mut Keys<'_, '_>, node: &Arc<Node>) -> Result<Answer, Failure> {
     let answer = match &request.operation {
         Operation::Read(Read::Call(call)) => {
             let said = ByteString(reply_to(&call.0, keys, node)?);
@@ -213,12 +242,15 @@ pub(crate) fn answer(request: &Request, keys: &mut Keys<'_, '_>, node: &Arc<Node
             let said = ByteString(reply_to(&call.0, keys, node)?);
             Ok(Answer::Written(Written { said, ..Written::default() }))
         }
+        Operation::Write(Write::Clear) => keys.clear(None).map(Answer::Written),
+        Operation::Write(Write::ClearNamespace(database)) => keys.clear(Some(*database)).map(Answer::Written),
         Operation::Write(write) => keys.write(&request.key, write).map(Answer::Written),
         Operation::Scan { from, count_keys, conflicts_only } => {
             let page = keys.page(*from, *count_keys, *conflicts_only);
             page.map(|(keys, next)| Answer::Page(keys, next, Receipt::default())).map_err(Failure::Store)
         }
         Operation::Count => Ok(Answer::Count(keys.count(), Receipt::default())),
+        Operation::Census { with_ttls } => Ok(Answer::of_census(keys.census(*with_ttls)?, Receipt::default())),
         _ => Err(Failure::NotOfOneKey),
     };
     match answer {
@@ -229,13 +261,14 @@ pub(crate) fn answer(request: &Request, keys: &mut Keys<'_, '_>, node: &Arc<Node
 }
 
 impl Node {
-    /// Runs a job on every key of the cluster.
+    /// Runs a job on every key of a database.
     pub(crate) async fn execute(
         self: &Arc<Self>,
         job: &Job,
+        database: Namespace,
         mut on_progress: impl FnMut(&Sweep),
     ) -> Result<Sweep, Failure> {
-        let (mut sweep, commands) = (Sweep::new(job.encode(), PartitionId::all()), Commands::of(self));
+        let (mut sweep, commands) = (Sweep::new(job.encode_for(database), PartitionId::all()), Commands::of(self));
         let mut under_way = FuturesUnordered::new();
         loop {
             while let Some((id, request)) = sweep.next_request() {

@@ -4,11 +4,12 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use replica::{
-    Answer, CellId, CellKind, Context, Exposure, Failure, Found, Operation, Part, PartitionId, Quorum, QuorumKind,
-    Read, Request, Write, Written,
+    Answer, ByteString, CellId, CellKind, Context, Exposure, Failure, Found, Namespace, Operation, Part, PartitionId,
+    Quorum, QuorumKind, Read, Request, Write, Written,
 };
 
 use crate::command::limits::{check_cells, check_name, check_value};
+use crate::command::spec::flags::Flags;
 use crate::command::spec::on_connection;
 use crate::command::spec::registry::find;
 use crate::command::spec::{Command, KeySpec, NO_KEYS, OnCoordinator, PAIRS, effects};
@@ -17,9 +18,9 @@ use crate::keyspace::quorums::Quorums;
 use crate::node::Node;
 use crate::request::arguments::Arguments;
 use crate::request::background::{Background, LARGE_CELLS};
-use crate::request::call::{self, Call, encode_command};
+use crate::request::call::{self, Across, Call, encode_command};
 use crate::request::error::refusal;
-use crate::request::session::{LastWrite, Session};
+use crate::request::session::{LastWrite, Scope, Session};
 use crate::request::step::{Finish, Step};
 use crate::resp::Reply;
 
@@ -27,12 +28,20 @@ use crate::resp::Reply;
 const LARGE_BYTES: usize = 1024 * 1024;
 
 pub(super) fn request(session: &Session, node: &Node, key: &[u8], operation: Operation) -> Request {
-    request_with(session.quorums, node, key, operation)
+    request_with(session.scope(), node, key, operation)
 }
 
-/// Builds a request from chosen quorums, for steps that no longer have the session.
-pub(super) fn request_with(chosen: Quorums, node: &Node, key: &[u8], operation: Operation) -> Request {
-    let (config, chosen) = (&node.config, node.buckets.fill_in(chosen, key));
+/// Builds a request that is about a whole partition. The caller sets which.
+pub(super) fn of_partition(session: &Session, node: &Node, operation: Operation) -> Request {
+    request_with(Scope { database: Namespace::default(), ..session.scope() }, node, b"", operation)
+}
+
+/// Builds a request for steps that no longer have the session.
+pub(super) fn request_with(scope: Scope, node: &Node, key: &[u8], mut operation: Operation) -> Request {
+    if let Operation::Write(Write::Call(call)) | Operation::Read(Read::Call(call)) = &mut operation {
+        call::in_database(scope.database, call);
+    }
+    let (config, chosen) = (&node.config, node.buckets.fill_in(scope.quorums, key));
     let or = |own: Option<u8>, setting: &Setting| own.or(u8::try_from(setting.get()).ok().filter(|n| *n > 0));
     let strict = if config.strict_quorum.get() > 0 { QuorumKind::Strict } else { QuorumKind::Sloppy };
     let kind = chosen.kind.unwrap_or(strict);
@@ -47,7 +56,35 @@ pub(super) fn request_with(chosen: Quorums, node: &Node, key: &[u8], operation: 
         }
     };
     let timeout_ms = chosen.timeout_ms;
-    Request { quorum, timeout_ms, ..Request::new(node.slots.partition_of(key), key, operation) }
+    Request { quorum, timeout_ms, ..Request::new(node.slots.partition_of(key), scope.database.stored(key), operation) }
+}
+
+/// Lets the call in a request use these keys and any others, if the node is alone.
+pub(super) fn across(mut asked: Request, keys: &[&[u8]], writes: bool, node: &Arc<Node>) -> Request {
+    if let Operation::Write(Write::Call(call)) | Operation::Read(Read::Call(call)) = &asked.operation {
+        if !node.slots.are_together(keys.iter().copied()) {
+            node.note_cross_slot(keys);
+        }
+        let others: BTreeSet<PartitionId> = keys.iter().map(|key| node.slots.partition_of(key)).collect();
+        let partitions = [asked.partition].into_iter().chain(others.into_iter().filter(|it| *it != asked.partition));
+        asked.operation = Across { partitions: partitions.collect(), writes, call: &call.0 }.to_operation();
+    }
+    asked
+}
+
+/// Executes a call atomically on the keys of any slots of a single node. `keys` are those that it declares.
+pub(super) fn call_across(keys: &[&[u8]], call: ByteString, writes: bool, session: &Session, node: &Arc<Node>) -> Step {
+    let operation = if writes { Operation::Write(Write::Call(call)) } else { Operation::Read(Read::Call(call)) };
+    let asked = request(session, node, keys.first().copied().unwrap_or_default(), operation);
+    let last = session.last_write.clone();
+    Step::ask_one(across(asked, keys, writes, node), move |answer, node| match answer {
+        Answer::Written(written) => {
+            let (reply, first) = call::said_and_written(&written.said.0);
+            last.note([(Namespace::split(first).1.to_vec(), written.own.context)]);
+            reply.into()
+        }
+        other => refusal(&other, node).into(),
+    })
 }
 
 /// Marks a request whose reply exposes only values, and no dots.
@@ -57,7 +94,8 @@ pub(super) fn of_values(request: Request) -> Request {
 
 /// Forwards a command to the coordinator of its keys.
 pub(super) fn call(arguments: &Arguments<'_>, session: &Session, node: &Arc<Node>) -> Step {
-    let places = find(arguments.get(0)).map_or(NO_KEYS, |command| command.keys);
+    let command = find(arguments.get(0));
+    let places = command.map_or(NO_KEYS, |command| command.keys);
     // In an incomplete list of pairs, the keys cannot be identified.
     if places == PAIRS && arguments.len().is_multiple_of(2) {
         return Reply::wrong_number_of_arguments(&arguments.text(0).to_ascii_lowercase()).into();
@@ -72,7 +110,8 @@ pub(super) fn call(arguments: &Arguments<'_>, session: &Session, node: &Arc<Node
         None if places == KeySpec::Scripted => &&b""[..],
         None => return Reply::syntax_error().into(),
     };
-    if !node.slots.are_together(keys.iter().copied()) {
+    let are_together = node.slots.are_together(keys.iter().copied());
+    if !are_together && !node.spans_slots() {
         return Reply::cross_slot().into();
     }
     let named = keys.iter().try_for_each(|key| check_name(node, key));
@@ -83,11 +122,15 @@ pub(super) fn call(arguments: &Arguments<'_>, session: &Session, node: &Arc<Node
         Ok(()) => {
             // Permissions were already checked, except for the commands that a script will call.
             let what = if is_script {
-                Call::Command(arguments.to_kept()).on_behalf_of(&session.user).to_write()
+                Call::Command(arguments.to_kept()).on_behalf_of(&session.user).encode()
             } else {
-                Write::Call(encode_command(arguments))
+                encode_command(arguments)
             };
-            call_on(&keys, first, what, &RequestOptions::of(session), node)
+            // A script may use keys that it has not declared.
+            if !are_together || (is_script && node.spans_slots()) {
+                return call_across(&keys, what, command.is_some_and(|it| it.has(Flags::WRITE)), session, node);
+            }
+            call_on(&keys, first, Write::Call(what), &RequestOptions::of(session), node)
         }
         Err(refused) => refused.into(),
     }
@@ -112,8 +155,20 @@ pub(super) fn call_at(key: &[u8], what: &Call, asker: &RequestOptions, node: &No
 
 /// Sends a call that involves `keys` to the coordinator of `key`.
 pub(super) fn call_on(keys: &[&[u8]], key: &[u8], what: Write, asker: &RequestOptions, node: &Node) -> Step {
+    let names = || keys.iter().map(|key| asker.scope.database.stored(key).into_owned()).collect();
+    call_on_stored(names, key, what, asker, node)
+}
+
+/// Like [`call_on`], for keys that may be in different databases. `names` gives their stored names.
+pub(super) fn call_on_stored(
+    names: impl FnOnce() -> Vec<Vec<u8>>,
+    key: &[u8],
+    what: Write,
+    asker: &RequestOptions,
+    node: &Node,
+) -> Step {
     let (last, noted) = (asker.last_write.clone(), key.to_vec());
-    let asked = request_with(asker.quorums, node, key, Operation::Write(what));
+    let asked = request_with(asker.scope, node, key, Operation::Write(what));
     let finish: Finish = Box::new(move |answers, node| match answers.into_iter().next() {
         Some(Answer::Written(written)) => {
             last.note([(noted, written.own.context)]);
@@ -122,11 +177,11 @@ pub(super) fn call_on(keys: &[&[u8]], key: &[u8], what: Write, asker: &RequestOp
         Some(other) => refusal(&other, node).into(),
         None => Reply::Null.into(),
     });
-    let reads = reads_first(asker.quorums, node, key);
+    let reads = reads_first(asker.scope.quorums, node, key);
     // The common path: without a preliminary read, the keys need not be copied.
     match node.config.conditional_quorum.get() {
         0 if reads.is_none() && node.sees_owner(asked.partition) => Step::Ask(vec![asked], finish),
-        _ => decide(vec![Deciding { asked, keys: keys.iter().map(|key| key.to_vec()).collect(), reads }], node, finish),
+        _ => decide(vec![Deciding { asked, keys: names(), reads }], node, finish),
     }
 }
 
@@ -141,7 +196,7 @@ pub(super) fn reads_first(chosen: Quorums, node: &Node, key: &[u8]) -> Option<Qu
 /// A conditional request, whose effect depends on the current values.
 pub(super) struct Deciding {
     pub(super) asked: Request,
-    /// The keys that it reads.
+    /// The stored names of the keys that it reads.
     pub(super) keys: Vec<Vec<u8>>,
     /// The quorum for reading them first, if one was chosen.
     pub(super) reads: Option<Quorum>,
@@ -231,30 +286,35 @@ fn reads_before(
     keys.into_iter().map(look).collect()
 }
 
-/// Records several requests as the connection's last write.
+/// Records the requests on the keys with these stored names as the connection's last write.
 pub(super) fn note_all(last: &LastWrite, keys: Vec<Vec<u8>>, answers: &[Answer]) {
     let own = |answer: &Answer| match answer {
         Answer::Written(written) => written.own.context.clone(),
         _ => Context::new(),
     };
-    last.note(keys.into_iter().zip(answers).map(|(key, answer)| (key, own(answer))).collect::<Vec<_>>());
+    last.note(
+        keys.into_iter()
+            .zip(answers)
+            .map(|(key, answer)| (Namespace::split(&key).1.to_vec(), own(answer)))
+            .collect::<Vec<_>>(),
+    );
 }
 
 /// The parts of a session that a command's later steps need.
 #[derive(Clone)]
 pub(super) struct RequestOptions {
-    pub(super) quorums: Quorums,
+    pub(super) scope: Scope,
     pub(super) last_write: LastWrite,
 }
 
 impl RequestOptions {
     pub(super) fn of(session: &Session) -> Self {
-        Self { quorums: session.quorums, last_write: session.last_write.clone() }
+        Self { scope: session.scope(), last_write: session.last_write.clone() }
     }
 }
 
 pub(super) fn everywhere(session: &Session, node: &Node, operation: &Operation) -> Vec<Request> {
-    let at = |partition| Request { partition, ..request(session, node, b"", operation.clone()) };
+    let at = |partition| Request { partition, ..of_partition(session, node, operation.clone()) };
     PartitionId::all().take(node.slots.partitions().into()).map(at).collect()
 }
 
@@ -315,7 +375,7 @@ pub(super) fn ask_then(asked: Request, node: &Node, then: impl FnOnce(Found, &Ar
     })
 }
 
-/// Counts hits and misses, and notifies `keymiss` for missing keys. `keys` may be empty if that event is not wanted.
+/// Counts hits and misses, and notifies `keymiss` for missing keys. `keys` has their stored names, and may be empty if that event is not wanted.
 pub(super) fn notify_misses<'a>(keys: &[Vec<u8>], answers: impl IntoIterator<Item = &'a Answer>, node: &Node) {
     for (place, answer) in answers.into_iter().enumerate() {
         let Answer::Found(found) = answer else { continue };

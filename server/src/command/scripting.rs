@@ -1,13 +1,16 @@
-//! `EVAL` and `SCRIPT`: Lua scripts that run on the coordinator of their keys, which must share a slot.
+//! `EVAL` and `SCRIPT`: Lua scripts that run on the coordinator of their keys. In a cluster those must
+//! share a slot.
 //!
 //! A script's writes form one atomic batch. The other replicas receive that batch, not the script.
 
+mod called;
 pub(super) mod functions;
 mod interpreter;
 mod json;
 mod libraries;
 mod limits;
 mod patterns;
+mod shebang;
 mod structs;
 mod values;
 
@@ -18,7 +21,7 @@ use replica::{ByteString, Keys, Operation};
 
 use crate::acl::Access;
 use crate::command::requests::call;
-use crate::command::scripting::interpreter::{check_source, header};
+use crate::command::scripting::interpreter::check_source;
 use crate::command::spec::access::KeyAccess;
 use crate::command::spec::subcommands;
 use crate::command::spec::{ANYWHERE, Command, KeySpec, NO_KEYS, on_connection};
@@ -28,6 +31,7 @@ use crate::request::error::{Done, Refused};
 use crate::request::options;
 use crate::request::session::Session;
 use crate::request::step::Step;
+use crate::request::values::within;
 use crate::resp::Reply;
 
 pub(crate) use interpreter::{Reach, Script, execute_script};
@@ -65,6 +69,9 @@ pub(super) static COMMANDS: &[Command] = &[
 ];
 
 fn eval(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
+    if let Err(refused) = shebang::check(arguments.get(1)) {
+        return refused.into();
+    }
     node.scripts.keep(arguments.get(1));
     call_script(arguments, session, node)
 }
@@ -92,7 +99,10 @@ pub(super) fn prepare_for_exec(command: &mut [ByteString], node: &Node) -> Optio
         return Some(script_reply(&Arguments::kept(command), node));
     }
     if is_named(command, &["EVAL", "EVAL_RO"]) {
-        node.scripts.keep(Arguments::kept(command).get(1));
+        if let Err(refused) = shebang::check(&command[1].0) {
+            return Some(refused);
+        }
+        node.scripts.keep(&command[1].0);
     }
     inline_source(command, node);
     is_named(command, &["EVALSHA", "EVALSHA_RO"]).then(no_script)
@@ -180,10 +190,21 @@ fn eval_on_coordinator(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node:
     let others: Vec<&[u8]> = arguments.skip(3 + count).collect();
     let limit = Duration::from_millis(node.config.script_ms.get());
     let source = arguments.get(1);
-    let (said, _) = header(source)?;
-    let is_reading = arguments.is(0, "EVAL_RO") || said.split([' ', ',', '=']).any(|word| word == "no-writes");
+    let (said, _) = shebang::header(source)?;
+    let declares = |flag: &str| shebang::flags(&said).any(|it| it == flag);
+    // A script with a shebang has declared whether it writes, and is refused before it starts.
+    if !said.is_empty() && !declares("no-writes") {
+        if arguments.is(0, "EVAL_RO") {
+            return Err(Reply::error("ERR Can not execute a script with write flag using *_ro command.").into());
+        }
+        if let Some(refused) = node.out_of_memory().filter(|_| !declares("allow-oom")) {
+            return Err(refused.into());
+        }
+    }
+    let is_reading = arguments.is(0, "EVAL_RO") || declares("no-writes");
     let function = said.split(' ').find_map(|word| word.strip_prefix("call="));
     let reach = if is_reading { Reach::Reading } else { Reach::Anything };
-    let script = Script { source, asker: arguments.asker(), reach, function, limit };
-    execute_script(&script, (&named, &others), Some(keys), node).map_err(Refused::Abort)
+    let script = Script { source, asker: arguments.asker(), reach, function, limit, allows_oom: !said.is_empty() };
+    within(keys.namespace(), keys, |keys| execute_script(&script, (&named, &others), Some(keys), node))
+        .map_err(Refused::Abort)
 }

@@ -2,9 +2,10 @@
 
 pub(super) mod access;
 pub(crate) mod categories;
-pub(super) mod effects;
+pub(crate) mod effects;
 pub(super) mod events;
 pub(super) mod flags;
+pub(super) mod key_specs;
 pub(crate) mod registry;
 pub(crate) mod subcommands;
 
@@ -38,6 +39,7 @@ type Destination = for<'a> fn(&Arguments<'a>) -> Option<&'a [u8]>;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum KeySpec {
     /// First position, last position (negative counts from the end) and step. All are 0 if there are no keys.
+    /// If only the last position is 0, the argument before the first key is the number of keys.
     Fixed(i64, i64, i64),
     /// The keys of the command that `DOT.WITH` wraps.
     Inner,
@@ -58,6 +60,7 @@ impl KeySpec {
     /// Returns the first position, last position and step of the keys at fixed positions.
     pub(super) fn fixed(self) -> (i64, i64, i64) {
         match self {
+            KeySpec::Fixed(_, 0, _) => (0, 0, 0),
             KeySpec::Fixed(first, last, step) => (first, last, step),
             KeySpec::Counted { first, .. } => (first.into(), first.into(), first.into()),
             KeySpec::Inner | KeySpec::Scripted | KeySpec::Streams => (0, 0, 0),
@@ -95,6 +98,16 @@ impl KeySpec {
                 Ok((first..first + (len - first) / 2).map(|at| arguments.get(at)).collect())
             }
             KeySpec::Fixed(0, ..) => Ok(Vec::new()),
+            KeySpec::Fixed(first, 0, step) => {
+                let (first, step) = (first as usize, step as usize);
+                let count = crate::resp::parse_integer(arguments.get(first - 1)).and_then(|it| i32::try_from(it).ok());
+                let count = count.filter(|count| *count > 0);
+                let count = count.ok_or_else(|| Reply::error("ERR invalid numkeys value or out of range"))? as usize;
+                if count * step > len.saturating_sub(first) {
+                    return Err(Reply::syntax_error());
+                }
+                Ok((0..count).map(|at| arguments.get(first + at * step)).collect())
+            }
             KeySpec::Fixed(first, last, step) => {
                 let last = if last < 0 { len as i64 + last } else { last };
                 let places = (first..=last).step_by(usize::try_from(step).unwrap_or(1).max(1));
@@ -131,6 +144,8 @@ pub struct Command {
     /// A one-line description, for `COMMAND DOCS`, `HELP` and the command reference.
     pub summary: &'static str,
     bits: Flags,
+    /// Its number in the command statistics, which the registry assigns. Those of its subcommands follow.
+    number: u16,
     pub(crate) subcommands: &'static [Subcommand],
     /// Its ACL categories, where Redis has others than those that follow from its flags and group.
     categories: Option<&'static [&'static str]>,
@@ -189,15 +204,40 @@ impl Command {
         Ok(keys)
     }
 
-    /// Returns whether the command concerns the client's own node rather than keys. A command on all keys counts as
-    /// having keys if the cluster has one slot.
-    pub(super) fn is_node_local(&self, node: &Node) -> bool {
-        self.keys == NO_KEYS && !self.has(Flags::ANYWHERE) && !(self.has(Flags::ALL_KEYS) && node.slots.are_one())
+    /// Returns whether the command concerns the client's own node rather than keys.
+    pub(super) fn is_node_local(&self) -> bool {
+        self.keys == NO_KEYS && !self.has(Flags::ANYWHERE.and(Flags::ALL_KEYS))
+    }
+
+    /// Returns the number of the command, or of its subcommand, in the command statistics.
+    #[inline]
+    pub(super) fn counted_as(&self, arguments: &Arguments<'_>) -> u16 {
+        let sub = self.subcommands.iter().position(|sub| arguments.is(1, sub.name));
+        self.number + sub.map_or(0, |at| at as u16 + 1)
+    }
+
+    /// Iterates over the command and its subcommands, with their numbers in the command statistics.
+    pub(super) fn numbered(&self) -> impl Iterator<Item = (Option<&'static Subcommand>, u16)> {
+        [None].into_iter().chain(self.subcommands.iter().map(Some)).zip(self.number..)
+    }
+
+    /// Returns whether the command is refused while the keys exceed their limit. A script is refused only when it calls
+    /// such a command.
+    pub(super) fn denies_oom(&self, arguments: &Arguments<'_>) -> bool {
+        match subcommands::asked_for(self, arguments) {
+            Some(sub) => sub.flags.contains(&"denyoom"),
+            None => self.has(Flags::DENY_OOM) && self.keys != KeySpec::Scripted,
+        }
+    }
+
+    /// Returns whether its handler records its keyspace events.
+    pub(super) fn notes_own_events(&self) -> bool {
+        matches!(self.events, Events::Own)
     }
 
     /// Returns whether any key has no fixed position.
     pub(super) fn has_movable_keys(&self) -> bool {
-        !matches!(self.keys, KeySpec::Fixed(..)) || self.has(Flags::MOVABLE_KEYS)
+        !matches!(self.keys, KeySpec::Fixed(first, last, _) if first == 0 || last != 0) || self.has(Flags::MOVABLE_KEYS)
     }
 
     pub(super) fn has(&self, flag: Flags) -> bool {
@@ -252,6 +292,7 @@ const fn row(
         family: Family::of(group),
         summary,
         bits: Flags::named(flags),
+        number: 0,
         subcommands: &[],
         categories: None,
         access: KeyAccess::ByFlags,
@@ -293,6 +334,9 @@ pub(super) const COUNTED: KeySpec = KeySpec::Counted { number: 1, first: false }
 pub(super) const COUNTED_LATER: KeySpec = KeySpec::Counted { number: 2, first: false };
 pub(super) const ALL_BUT_LAST: KeySpec = KeySpec::Fixed(1, -2, 1);
 pub(super) const PAIRS: KeySpec = KeySpec::Fixed(1, -1, 2);
+
+/// `numkeys key value ..` right after the command's name.
+pub(super) const COUNTED_PAIRS: KeySpec = KeySpec::Fixed(2, 0, 2);
 
 /// Returns whether `given` arguments satisfy `arity`.
 pub(super) fn takes(arity: i64, given: usize) -> bool {

@@ -1,9 +1,12 @@
 //! The table of all commands.
 
 use crate::acl::Catalog;
-use crate::command::admin::{acl, cluster, connection, monitor, pubsub, server, wait};
+use crate::command::admin::{
+    acl, cluster, connection, info, monitor, pubsub, reflection, sentinel, server, settings, wait,
+};
 use crate::command::data::{
-    bits, copies, expiry, geo, hashes, hyperloglog, keys, lists, sets, sorted, sorting, streams, strings,
+    bits, copies, expiry, field_expiry, geo, hashes, hyperloglog, keys, lcs, lists, sets, sorted, sorting, streams,
+    strings,
 };
 use crate::command::dot::{anti_entropy, buckets, causal, coverage, export, faults, layout, status, with};
 use crate::command::spec::Command;
@@ -19,6 +22,7 @@ pub(crate) fn all() -> impl Iterator<Item = &'static Command> {
         expiry::COMMANDS,
         copies::COMMANDS,
         strings::COMMANDS,
+        lcs::COMMANDS,
         bits::COMMANDS,
         hyperloglog::COMMANDS,
         lists::COMMANDS,
@@ -31,8 +35,13 @@ pub(crate) fn all() -> impl Iterator<Item = &'static Command> {
         sorting::COMMANDS,
         sets::COMMANDS,
         hashes::COMMANDS,
+        field_expiry::COMMANDS,
         pubsub::COMMANDS,
+        info::COMMANDS,
+        settings::COMMANDS,
+        reflection::COMMANDS,
         server::COMMANDS,
+        sentinel::COMMANDS,
         causal::COMMANDS,
         export::COMMANDS,
         with::COMMANDS,

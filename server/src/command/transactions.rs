@@ -1,21 +1,25 @@
-//! `MULTI`, `EXEC` and `WATCH`. A transaction within one slot runs as one atomic batch on its coordinator.
+//! `MULTI`, `EXEC` and `WATCH`. A transaction within one slot, and any on a single node, runs as one atomic batch on
+//! its coordinator. Its commands that concern the connection or its node run after the batch.
 //!
-//! [`cross_slot`] handles transactions over several slots.
+//! [`cross_slot`] handles transactions over several slots of a cluster.
 
 mod cross_slot;
 
 use std::rc::Rc;
 use std::sync::Arc;
+use std::time::Duration;
+use std::vec::IntoIter;
 
-use replica::{Answer, ByteString, Operation};
+use replica::{Answer, ByteString, Namespace, Operation};
 
 use crate::acl::Access;
 use crate::command::data::sorting::reads_other_slots;
 use crate::command::limits::check_name;
-use crate::command::requests::{RequestOptions, call_on, request};
+use crate::command::requests::{RequestOptions, call_across, call_on_stored, request};
 use crate::command::scripting::{prepare_for_exec, with_time_to_run};
 use crate::command::spec::access::KeyAccess;
-use crate::command::spec::registry::find;
+use crate::command::spec::flags::Flags;
+use crate::command::spec::registry::{find, reentry};
 use crate::command::spec::{ALL_KEYS, ANYWHERE, Command, IN_TURN, KeySpec, NO_KEYS, keyless, on_connection};
 use crate::node::Node;
 use crate::node::budget::Budget;
@@ -43,7 +47,7 @@ pub(super) static COMMANDS: &[Command] = &[
         FLAGS_IN_TURN,
         NO_KEYS,
         "transactions",
-        "Executes the queued commands, atomically if their keys are in one slot.",
+        "Executes the queued commands, atomically on a single node or within a slot.",
         exec,
     )
     .categories(&["transaction", "slow"]),
@@ -79,7 +83,7 @@ fn multi(_: &Arguments<'_>, session: &mut Session, _: &Arc<Node>) -> Step {
 }
 
 /// Queues a command for `EXEC`.
-pub(super) fn queue(command: &Command, arguments: &Arguments<'_>, session: &mut Session, node: &Node) -> Reply {
+pub(super) fn queue(command: &Command, arguments: &Arguments<'_>, session: &mut Session) -> Reply {
     let Some(transaction) = &mut session.transaction else { return Reply::error("ERR not in a transaction") };
     if command.name == "DOT.WITH" {
         transaction.is_broken = true;
@@ -88,7 +92,11 @@ pub(super) fn queue(command: &Command, arguments: &Arguments<'_>, session: &mut 
         }
         return Reply::error("ERR DOT.WITH applies to a whole transaction: use DOT.WITH .. EXEC");
     }
-    if command.is_node_local(node) {
+    // These wait, or do not have exactly one reply.
+    let is_unfit = command.name.starts_with("DOT.")
+        || command.has(Flags::PUBSUB_MODE)
+        || matches!(command.name, "MONITOR" | "SHUTDOWN");
+    if command.is_node_local() && is_unfit {
         transaction.is_broken = true;
         return keyless(command);
     }
@@ -108,7 +116,7 @@ pub(super) fn queue(command: &Command, arguments: &Arguments<'_>, session: &mut 
 /// Discards the transaction because the `EXEC` itself was refused.
 pub(super) fn abort_exec(refused: &Reply, session: &mut Session) -> Reply {
     session.end_transaction();
-    session.watched = Rc::default();
+    session.unwatch();
     let why = match refused {
         Reply::Error(text) => text.strip_prefix("ERR ").unwrap_or(text),
         _ => "it cannot be executed",
@@ -120,7 +128,7 @@ fn discard(_: &Arguments<'_>, session: &mut Session, _: &Arc<Node>) -> Step {
     if session.end_transaction().is_none() {
         return Reply::error("ERR DISCARD without MULTI").into();
     }
-    session.watched = Rc::default();
+    session.unwatch();
     Reply::ok().into()
 }
 
@@ -128,80 +136,139 @@ fn exec(_: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
     let Some(transaction) = session.end_transaction() else {
         return Reply::error("ERR EXEC without MULTI").into();
     };
-    let watched = std::mem::take(&mut session.watched);
+    let watched = session.unwatch();
     if transaction.is_broken {
         return Reply::error("EXECABORT Transaction discarded because of previous errors.").into();
     }
-    let (mut commands, mut answered, budget) = (Vec::new(), Vec::new(), Budget::of(node));
-    for (place, mut command) in transaction.commands.into_iter().enumerate() {
-        if let Some(reply) = prepare_for_exec(&mut command, node) {
-            answered.push((place, reply));
-            continue;
-        }
-        // A script that is called by name now has its whole source.
-        if let Err(refused) = budget.charge(command.iter().map(|word| word.0.len()).sum()) {
+    let (mut commands, mut local, budget) = (Vec::new(), Vec::new(), Budget::of(node));
+    let mut database = session.database;
+    for (place, mut words) in transaction.commands.into_iter().enumerate() {
+        let arguments = Arguments::kept(&words);
+        let Some(command) = find(arguments.get(0)) else { continue };
+        node.stats.calls.note(Some(command.counted_as(&arguments)), Duration::ZERO, false);
+        if command.is_node_local() {
+            local.push((place, Local::Command(command, words)));
+        } else if let Some(reply) = prepare_for_exec(&mut words, node) {
+            local.push((place, Local::Reply(reply)));
+        } else if let Err(refused) = budget.charge(words.iter().map(|word| word.0.len()).sum()) {
+            // A script that is called by name now has its whole source.
             return refused.into();
+        } else {
+            database = selected(&Arguments::kept(&words), node).unwrap_or(database);
+            commands.push(words);
         }
-        commands.push(command);
     }
     let has_script = commands.iter().filter_map(|command| find(&command[0].0)).any(|it| it.keys == KeySpec::Scripted);
-    let step = send(commands, &watched, session, node);
-    let step = if has_script { with_time_to_run(step, node) } else { step };
-    if answered.is_empty() { step } else { step.map_reply(|reply| interleave(reply, answered)) }
+    let step = send(commands, has_script, &watched, session, node);
+    if !local.is_empty() || database != session.database {
+        session.continuation =
+            Some(Box::new(move |reply, session, node| finish(reply, database, local, session, node)));
+    }
+    if has_script { with_time_to_run(step, node) } else { step }
 }
 
-/// Puts the replies that this node gave itself in their places among those of the coordinator.
-fn interleave(reply: Reply, answered: Vec<(usize, Reply)>) -> Reply {
-    let Reply::Array(others) = reply else { return reply };
-    let (mut all, mut others) = (Vec::new(), others.into_iter());
-    for (place, reply) in answered {
+/// A command of a transaction that is not part of its batch.
+enum Local {
+    Command(&'static Command, Vec<ByteString>),
+    /// It has been executed.
+    Reply(Reply),
+}
+
+/// Returns the database that a command selects, if it is a valid `SELECT`.
+fn selected(arguments: &Arguments<'_>, node: &Node) -> Option<Namespace> {
+    arguments.is(0, "SELECT").then(|| arguments.database(1, node).ok()).flatten()
+}
+
+/// If the batch was executed, keeps its last database and runs the other commands. Their replies go to their places.
+fn finish(
+    batch: Reply,
+    database: Namespace,
+    local: Vec<(usize, Local)>,
+    session: &mut Session,
+    node: &Arc<Node>,
+) -> Step {
+    let Reply::Array(replies) = batch else { return batch.into() };
+    session.select(database);
+    let start = |(place, local)| match local {
+        Local::Command(command, words) => (place, (reentry().start)(command, &Arguments::kept(&words), session, node)),
+        Local::Reply(reply) => (place, reply.into()),
+    };
+    let steps: Vec<(usize, Step)> = local.into_iter().map(start).collect();
+    interleave(Vec::new(), replies.into_iter(), steps.into_iter())
+}
+
+fn interleave(mut all: Vec<Reply>, mut others: IntoIter<Reply>, mut steps: IntoIter<(usize, Step)>) -> Step {
+    while let Some((place, step)) = steps.next() {
         all.extend(others.by_ref().take(place - all.len()));
-        all.push(reply);
+        match step {
+            Step::Reply(reply) => all.push(reply),
+            step => {
+                return step.then(|reply, _| {
+                    all.push(reply);
+                    interleave(all, others, steps)
+                });
+            }
+        }
     }
     all.extend(others);
-    Reply::Array(all)
+    Reply::Array(all).into()
 }
 
 /// Sends the commands of a transaction to the coordinator of their slot, or to that of each slot.
-fn send(commands: Vec<Vec<ByteString>>, watched: &Watched, session: &mut Session, node: &Arc<Node>) -> Step {
-    let keys = match keys_of(&commands, watched, node) {
-        Ok(keys) => keys,
-        // `WATCH` guards only its own slot, so it rules out a cross-slot transaction.
-        Err(_) if watched.is_empty() && node.config.cross_slot.get() > 0 => {
-            return cross_slot::exec(commands, session, node).unwrap_or_else(Step::Reply);
-        }
-        Err(refused) => return refused.into(),
-    };
+fn send(
+    commands: Vec<Vec<ByteString>>,
+    has_script: bool,
+    watched: &Watched,
+    session: &mut Session,
+    node: &Arc<Node>,
+) -> Step {
+    let (names, has_others) = keys_of(&commands, watched, session.database, node);
+    let keys: Vec<&[u8]> = names.iter().map(|name| Namespace::split(name).1).collect();
+    let is_spread = has_others || !node.slots.are_together(keys.iter().copied());
+    let is_across = node.spans_slots() && (is_spread || has_script);
+    // `WATCH` guards only its own slot, so it rules out a cross-slot transaction.
+    if is_spread && !is_across {
+        let may_split = watched.is_empty() && node.config.cross_slot.get() > 0;
+        let step = if may_split { cross_slot::exec(commands, session, node) } else { Err(Reply::cross_slot()) };
+        return step.unwrap_or_else(Step::Reply);
+    }
     if let Some(refused) = keys.iter().find_map(|key| check_name(node, key).err()) {
         return refused.into();
     }
     let Some(watched) = watched.known() else {
         return Reply::error("EXECABORT Transaction discarded: a watched key could not be read.").into();
     };
-    // Without keys, any coordinator will do.
-    let keys: Vec<&[u8]> = keys.iter().map(Vec::as_slice).collect();
-    let at = keys.first().copied().unwrap_or_default();
     let call = Call::Transaction { watched, commands }.on_behalf_of(&session.user);
-    call_on(&keys, at, call.to_write(), &RequestOptions::of(session), node)
+    if is_across {
+        return call_across(&keys, call.encode(), true, session, node);
+    }
+    // Without keys, any coordinator will do.
+    let at = keys.first().copied().unwrap_or_default();
+    call_on_stored(|| names.clone(), at, call.to_write(), &RequestOptions::of(session), node)
 }
 
-/// All keys of a transaction, if they are in one slot.
-fn keys_of(commands: &[Vec<ByteString>], watched: &Watched, node: &Node) -> Result<Vec<Vec<u8>>, Reply> {
-    let mut keys: Vec<Vec<u8>> = watched.keys();
-    for kept in commands {
-        let arguments = Arguments::kept(kept);
-        if let Some(command) = find(arguments.get(0)) {
-            if reads_other_slots(&arguments, node) {
-                return Err(Reply::cross_slot());
-            }
-            // The command itself reports bad arguments.
-            keys.extend(command.keys_in(&arguments).unwrap_or_default().into_iter().map(<[u8]>::to_vec));
-        }
+/// Returns the stored names of a transaction's keys, and whether a command uses further keys of other slots.
+fn keys_of(
+    commands: &[Vec<ByteString>],
+    watched: &Watched,
+    mut database: Namespace,
+    node: &Node,
+) -> (Vec<Vec<u8>>, bool) {
+    let (mut names, mut has_others) = (watched.keys(), false);
+    for arguments in commands.iter().map(|words| Arguments::kept(words)) {
+        let Some(command) = find(arguments.get(0)) else { continue };
+        database = selected(&arguments, node).unwrap_or(database);
+        has_others |= uses_other_slots(command, &arguments, node);
+        // The command itself reports bad arguments.
+        let keys = command.keys_in(&arguments).unwrap_or_default();
+        names.extend(keys.into_iter().map(|key| database.stored(key).into_owned()));
     }
-    match node.slots.are_together(keys.iter().map(Vec::as_slice)) {
-        true => Ok(keys),
-        false => Err(Reply::cross_slot()),
-    }
+    (names, has_others)
+}
+
+/// Returns whether a command uses keys that it does not name, outside the slot of those that it does.
+fn uses_other_slots(command: &Command, arguments: &Arguments<'_>, node: &Node) -> bool {
+    (command.has(Flags::ALL_KEYS) && !node.slots.are_one()) || reads_other_slots(arguments, node)
 }
 
 fn watch(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
@@ -212,11 +279,11 @@ fn watch(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> 
         return refused.into();
     }
     let keys: Vec<&[u8]> = arguments.skip(1).collect();
-    let ask =
-        |key: &&[u8]| request(session, node, key, Operation::Write(Call::Watch(ByteString::from(*key)).to_write()));
+    let stored = |key: &[u8]| ByteString::from(session.database.stored(key));
+    let ask = |key: &&[u8]| request(session, node, key, Operation::Write(Call::Watch(stored(key)).to_write()));
     let requests = keys.iter().map(ask).collect();
-    let keys: Vec<ByteString> = keys.into_iter().map(ByteString::from).collect();
-    let watched = Rc::clone(&session.watched);
+    let keys: Vec<ByteString> = keys.into_iter().map(stored).collect();
+    let (watched, client) = (Rc::clone(&session.watched), Arc::clone(&session.client));
     Step::ask_all(requests, move |answers, node| {
         let mut reply = Reply::ok();
         for (key, answer) in keys.into_iter().zip(answers) {
@@ -232,11 +299,12 @@ fn watch(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> 
             };
             watched.answer(key, digest);
         }
+        client.note_watched(watched.count());
         reply
     })
 }
 
 fn unwatch(_: &Arguments<'_>, session: &mut Session, _: &Arc<Node>) -> Step {
-    session.watched = Rc::default();
+    session.unwatch();
     Reply::ok().into()
 }

@@ -24,8 +24,7 @@ pub(crate) const SORTED: Flag = ('z', 1 << 7);
 
 pub(crate) const EXPIRED: Flag = ('x', 1 << 8);
 
-/// Nothing is ever evicted here.
-const EVICTED: Flag = ('e', 1 << 9);
+pub(crate) const EVICTED: Flag = ('e', 1 << 9);
 
 pub(crate) const STREAM: Flag = ('t', 1 << 10);
 

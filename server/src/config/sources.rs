@@ -12,12 +12,16 @@ use clap::parser::ValueSource;
 use clap::{Arg, ArgAction, ArgMatches, Command};
 use toml::de::{DeInteger, DeTable, DeValue};
 
+use crate::config::redis::{self, Meaning};
 use crate::error::Error;
+use crate::resp::{Access, Limits, Scan, Scanner};
 
 /// The prefix of every environment variable.
 pub(crate) const ENVIRONMENT: &str = "DOTTED_";
 /// Flags that cannot be set in the configuration file.
 const NO_SETTINGS: [&str; 5] = ["config", "print-config", "stop-with-parent", "help", "version"];
+/// The greatest depth of `include` lines.
+const INCLUDES: usize = 8;
 /// The number of suggestions for an unknown name, and their minimum similarity to it.
 const SUGGESTIONS: usize = 3;
 const LIKENESS: f64 = 0.75;
@@ -63,14 +67,15 @@ pub struct InForce {
 struct Line {
     name: String,
     value: String,
-    line: usize,
+    /// Always an [`Origin::File`].
+    origin: Origin,
 }
 
 /// A parsed configuration file.
 #[derive(Clone, Debug, Default)]
 pub struct File {
-    path: String,
     lines: Vec<Line>,
+    ignored: Vec<(String, String)>,
 }
 
 fn settings(command: &Command) -> impl Iterator<Item = (&str, &Arg)> {
@@ -133,6 +138,7 @@ fn check(flag: &Arg, name: &str, value: &str) -> Result<(), String> {
     // Parse the flag alone, so that no other flag can cause the error.
     let of = flag.get_value_names().and_then(|names| names.first()).map(ToString::to_string).unwrap_or_default();
     let taken = Arg::new("value").long(name.to_owned()).value_name(of).value_parser(flag.get_value_parser().clone());
+    let taken = taken.ignore_case(flag.is_ignore_case_set());
     let alone = Command::new("dotted").disable_help_flag(true).arg(taken);
     let parsed = alone.try_get_matches_from(["dotted".to_owned(), format!("--{name}={value}")]);
     parsed.map(drop).map_err(|error| {
@@ -143,36 +149,62 @@ fn check(flag: &Arg, name: &str, value: &str) -> Result<(), String> {
 }
 
 impl File {
-    /// Reads a configuration file and validates it against the command's flags.
+    /// Reads a configuration file, in TOML or in the format of `redis.conf`, and validates it against the command's flags.
     ///
     /// # Errors
     /// [`Error::File`] if it cannot be read; [`Error::Setting`], with the line, for an unknown name or an invalid
     /// value.
     pub fn read(path: &Path, command: &Command) -> Result<Self, Error> {
-        let text = crate::os::files::read_text(path).and_then(|text| std::io::read_to_string(&text[..]));
-        let text = text.map_err(|why| Error::File(path.to_owned(), why))?;
-        let path = path.display().to_string();
-        let line_of = |at: usize| text.get(..at).unwrap_or_default().matches('\n').count() + 1;
-        let wrong = |at: usize, why: String| Error::Setting(format!("{path}, line {}", line_of(at)), why);
-        let table = DeTable::parse(&text).map_err(|error| {
-            wrong(error.span().map_or(0, |span| span.start), format!("invalid TOML: {}", error.message()))
-        })?;
-        let mut lines = Vec::new();
-        for (name, value) in table.get_ref() {
-            let (at, name) = (name.span().start, name.get_ref().as_ref());
-            let Some((_, flag)) = settings(command).find(|(known, _)| *known == name) else {
-                return Err(wrong(at, unknown(name, command)));
-            };
-            let value = match value.get_ref() {
-                DeValue::String(text) => text.clone().into_owned(),
-                DeValue::Integer(number) => whole(number).map_err(|why| wrong(at, format!("{name}: {why}")))?,
-                DeValue::Boolean(yes) => yes.to_string(),
-                _ => return Err(wrong(at, format!("{name} takes a string, an integer or a boolean"))),
-            };
-            check(flag, name, &value).map_err(|why| wrong(at, why))?;
-            lines.push(Line { name: name.to_owned(), value, line: line_of(at) });
+        let mut file = Self::default();
+        file.include(path, command, INCLUDES)?;
+        if redis::without_client_certificates(&file.ignored) {
+            file.lines.retain(|line| line.name != "tls-ca");
         }
-        Ok(Self { path, lines })
+        Ok(file)
+    }
+
+    fn include(&mut self, path: &Path, command: &Command, depth: usize) -> Result<(), Error> {
+        let text = crate::os::files::read_text(path).map_err(|why| Error::File(path.to_owned(), why))?;
+        let shown = path.display().to_string();
+        let wrong = |line: usize, why: String| Error::Setting(Origin::File(shown.clone(), line).to_string(), why);
+        let settings = if is_toml(path, &text) {
+            toml_settings(&std::io::read_to_string(&text[..]).map_err(|why| Error::File(path.to_owned(), why))?)
+        } else {
+            redis_settings(&text)
+        };
+        for (name, value, line) in settings.map_err(|(line, why)| wrong(line, why))? {
+            match name.as_str() {
+                "include" if depth == 0 => return Err(wrong(line, "the files include each other".to_owned())),
+                "include" => self.include(Path::new(&value), command, depth - 1)?,
+                _ => self.set(name, value, Origin::File(shown.clone(), line), command).map_err(|it| wrong(line, it))?,
+            }
+        }
+        Ok(())
+    }
+
+    /// Adds a setting. It replaces an earlier one of the same name.
+    fn set(&mut self, name: String, value: String, origin: Origin, command: &Command) -> Result<(), String> {
+        let Some((_, flag)) = settings(command).find(|(known, _)| *known == name) else {
+            match redis::meaning(&name, &value).ok_or_else(|| unknown(&name, command))? {
+                Meaning::Flag(name, value) => self.set(name.to_owned(), value, origin, command)?,
+                Meaning::Ignored => self.ignored.push((name, value)),
+                Meaning::Refused(why) => return Err(redis::refusal(&name, why)),
+            }
+            return Ok(());
+        };
+        self.lines.retain(|line| line.name != name);
+        // Redis writes these with an empty value if they are not set.
+        if !(value.is_empty() && ["requirepass", "aclfile", "unixsocket"].contains(&name.as_str())) {
+            check(flag, &name, &value)?;
+            self.lines.push(Line { name, value, origin });
+        }
+        Ok(())
+    }
+
+    /// Returns the file's Redis settings that have no effect, with their values.
+    #[must_use]
+    pub fn ignored(&self) -> &[(String, String)] {
+        &self.ignored
     }
 
     /// Returns the file's settings as flags, omitting defaults and those set on the command line or in the environment.
@@ -187,6 +219,57 @@ impl File {
         };
         self.lines.iter().filter(counts).map(|line| format!("--{}={}", line.name, line.value)).collect()
     }
+}
+
+/// The names, values and line numbers of a file's settings, or the line of a mistake with its description.
+type Settings = Result<Vec<(String, String, usize)>, (usize, String)>;
+
+/// Returns whether a file is TOML, by its name or else by its first setting.
+fn is_toml(path: &Path, text: &[u8]) -> bool {
+    let first = text.split(|byte| *byte == b'\n').map(<[u8]>::trim_ascii).find(|it| !it.is_empty() && it[0] != b'#');
+    let is_assignment = |line: &[u8]| {
+        let name_end = line.iter().position(|byte| byte.is_ascii_whitespace() || *byte == b'=');
+        line[0] == b'[' || name_end.is_some_and(|end| line[end..].trim_ascii_start().starts_with(b"="))
+    };
+    path.extension().is_some_and(|ending| ending.eq_ignore_ascii_case("toml")) || first.is_some_and(is_assignment)
+}
+
+fn toml_settings(text: &str) -> Settings {
+    let line_of = |at: usize| text.get(..at).unwrap_or_default().matches('\n').count() + 1;
+    let table = DeTable::parse(text).map_err(|error| {
+        (line_of(error.span().map_or(0, |span| span.start)), format!("invalid TOML: {}", error.message()))
+    })?;
+    let mut settings = Vec::new();
+    for (name, value) in table.get_ref() {
+        let (line, name) = (line_of(name.span().start), name.get_ref().as_ref());
+        let value = match value.get_ref() {
+            DeValue::String(text) => text.clone().into_owned(),
+            DeValue::Integer(number) => whole(number).map_err(|why| (line, format!("{name}: {why}")))?,
+            DeValue::Boolean(yes) => yes.to_string(),
+            _ => return Err((line, format!("{name} takes a string, an integer or a boolean"))),
+        };
+        settings.push((name.to_owned(), value, line));
+    }
+    Ok(settings)
+}
+
+/// Reads the format of `redis.conf`, whose lines are quoted as inline commands are.
+fn redis_settings(text: &[u8]) -> Settings {
+    let lines = text.split(|byte| *byte == b'\n').map(<[u8]>::trim_ascii).zip(1..);
+    let setting = |(text, line): (&[u8], usize)| {
+        let (text, mut scanner) =
+            ([b" ", text, b"\n"].concat(), Scanner::new(Limits::default(), Access::Authenticated));
+        let Ok(Scan::Command { .. }) = scanner.scan(&text) else {
+            return Err((line, "its quotes are unbalanced, or it is too long".to_owned()));
+        };
+        let words = (0..scanner.arg_count()).map(|at| std::str::from_utf8(scanner.arg(&text, at)));
+        match words.collect::<Result<Vec<&str>, _>>().as_deref() {
+            Ok([name, values @ ..]) if !values.is_empty() => Ok((name.to_ascii_lowercase(), values.join(" "), line)),
+            Ok(_) => Err((line, "a setting needs a name and a value".to_owned())),
+            Err(_) => Err((line, "it is not valid UTF-8".to_owned())),
+        }
+    };
+    lines.filter(|(text, _)| !text.is_empty() && text[0] != b'#').map(setting).collect()
 }
 
 fn is_explicit(source: Option<ValueSource>) -> bool {
@@ -226,7 +309,7 @@ pub fn in_force(command: &Command, matches: &ArgMatches, said: &ArgMatches, file
         let origin = match (said.value_source(id), file.lines.iter().find(|line| line.name == name)) {
             (Some(ValueSource::CommandLine), _) => Origin::Flag(format!("--{name}")),
             (Some(ValueSource::EnvVariable), _) => Origin::Environment(variable(name)),
-            (_, Some(line)) => Origin::File(file.path.clone(), line.line),
+            (_, Some(line)) => line.origin.clone(),
             _ => Origin::Default,
         };
         InForce {

@@ -104,7 +104,16 @@ async fn execute(
         let step = dispatch::run(&Arguments::kept(&words), &mut session, node);
         // Time spent blocked does not count as latency.
         let waits = matches!(step, Step::Wait(_));
-        replies.push(follow(step, node, asker).await);
+        let mut reply = follow(step, node, asker).await;
+        if let Some(rest) = session.continuation.take() {
+            reply = follow(rest(reply, &mut session, node), node, asker).await;
+        }
+        node.stats.calls.note(
+            session.counted_as,
+            if waits { std::time::Duration::ZERO } else { began.elapsed() },
+            reply.is_error(),
+        );
+        replies.push(reply);
         if !waits {
             node.latencies.note(session.family, began.elapsed());
         }

@@ -6,10 +6,11 @@
 //! ```
 
 use crdt::reading;
-use replica::{ByteString, CellId, CellKind, CellState, Failure, Found, Keys, Position, Write};
+use replica::{ByteString, CellId, CellKind, CellState, Failure, Found, Keys, Position, Read, Write};
 use serde::{Deserialize, Serialize};
 
 use crate::keyspace::stream::progress::Marks;
+use crate::keyspace::stream::state::{self, State};
 use crate::keyspace::stream::{EntryId, group};
 use crate::resp::{DoubleText, parse_integer};
 
@@ -30,9 +31,19 @@ pub enum Contents {
     List(Vec<ByteString>),
     /// Names and values of the cells of a stream's entries.
     Stream(Vec<(ByteString, ByteString)>),
+    /// Fields with their values and expiry times, of which at least one is set.
+    ExpiringHash(Vec<(ByteString, ByteString, Option<u64>)>),
 }
 
 impl Contents {
+    /// Builds a hash from fields with their values and expiry times.
+    pub(crate) fn hash(fields: Vec<(ByteString, ByteString, Option<u64>)>) -> Self {
+        match fields.iter().any(|(.., at_ms)| at_ms.is_some()) {
+            true => Contents::ExpiringHash(fields),
+            false => Contents::Hash(fields.into_iter().map(|(field, value, _)| (field, value)).collect()),
+        }
+    }
+
     /// Returns the encoding that Redis 7.2 would use with its default limits.
     #[must_use]
     pub fn encoding(&self) -> &'static str {
@@ -48,7 +59,7 @@ impl Contents {
             Contents::Hash(all) if small(all.len(), all.iter().map(|(f, v)| f.0.len().max(v.0.len())).max()) => {
                 "listpack"
             }
-            Contents::Set(_) | Contents::Hash(_) => "hashtable",
+            Contents::Set(_) | Contents::Hash(_) | Contents::ExpiringHash(_) => "hashtable",
             Contents::Sorted(all) if small(all.len(), all.iter().map(|(member, _)| member.0.len()).max()) => "listpack",
             Contents::Sorted(_) => "skiplist",
             Contents::List(all) if all.iter().map(|element| element.0.len() + 11).sum::<usize>() <= 8 * 1024 => {
@@ -64,6 +75,7 @@ impl Contents {
             Contents::String(_) => false,
             Contents::Set(members) => members.is_empty(),
             Contents::Hash(fields) => fields.is_empty(),
+            Contents::ExpiringHash(fields) => fields.is_empty(),
             Contents::Sorted(members) => members.is_empty(),
             Contents::List(elements) => elements.is_empty(),
             Contents::Stream(entries) => entries.is_empty(),
@@ -96,7 +108,13 @@ impl Dump {
                 Contents::String(ByteString(value.into_owned()))
             }
             CellKind::Member => Contents::Set(cells.map(|(name, _)| owned(name)).collect()),
-            CellKind::Field => Contents::Hash(cells.filter_map(with_value).collect()),
+            CellKind::Field => {
+                // The read has already left out what has expired.
+                let field = |(name, cell)| {
+                    with_value((name, cell)).map(|(name, value)| (name, value, cell.field_deadline_ms(0)))
+                };
+                Contents::hash(cells.filter_map(field).collect())
+            }
             CellKind::Entry => {
                 let progress = |marks: Marks| {
                     let entries = found.of(kind).filter_map(|(name, cell)| Some((EntryId::from_name(name)?, cell)));
@@ -108,7 +126,14 @@ impl Dump {
                     None => with_value((name, cell)),
                 });
                 let notes = notes.map(|(name, value)| (group::beside_entries(&name.0), value));
-                Contents::Stream(cells.filter_map(with_value).chain(notes).collect())
+                let entry = |(name, cell)| {
+                    if name == state::NAME {
+                        Some((owned(name), State::of(cell).encode()))
+                    } else {
+                        with_value((name, cell))
+                    }
+                };
+                Contents::Stream(cells.filter_map(entry).chain(notes).collect())
             }
             CellKind::Score => {
                 Contents::Sorted(cells.filter_map(|(name, cell)| Some((owned(name), score_of(&cell.live)?))).collect())
@@ -135,6 +160,17 @@ impl Dump {
             Contents::String(value) => drop(keys.write(key, &Write::Set(value.0.clone()))?),
             Contents::Set(members) => drop(keys.write(key, &Write::Add(members.clone()))?),
             Contents::Hash(fields) => drop(keys.write(key, &Write::Put(CellKind::Field, fields.clone()))?),
+            Contents::ExpiringHash(fields) => {
+                let now_ms = keys.now_ms();
+                for (field, value, at_ms) in
+                    fields.iter().filter(|(.., at_ms)| at_ms.is_none_or(|at_ms| at_ms > now_ms))
+                {
+                    keys.write(key, &Write::Put(CellKind::Field, vec![(field.clone(), value.clone())]))?;
+                    if at_ms.is_some() {
+                        keys.expire_field(key, &field.0, *at_ms)?;
+                    }
+                }
+            }
             Contents::Sorted(members) => {
                 let cells = members.iter().map(|(member, score)| (member.clone(), score_text(*score)));
                 keys.write(key, &Write::Put(CellKind::Score, cells.collect()))?;
@@ -161,7 +197,9 @@ impl Dump {
                 }
             }
         }
-        if let Some(deadline_ms) = self.deadline_ms {
+        if let Some(deadline_ms) = self.deadline_ms
+            && keys.read(key, &Read::Summary)?.kind.is_some()
+        {
             set_deadline(keys, key, deadline_ms)?;
         }
         Ok(())

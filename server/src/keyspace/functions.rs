@@ -50,8 +50,8 @@ impl Library {
         let line = code.iter().position(|byte| *byte == b'\n').unwrap_or(code.len());
         let mut script = code[..line].to_vec();
         script.extend(format!(" call={}", function.name).bytes());
-        if function.flags.iter().any(|flag| flag == "no-writes") {
-            script.extend(b" flags=no-writes");
+        for flag in function.flags.iter().filter(|flag| ["no-writes", "allow-oom"].contains(&flag.as_str())) {
+            script.extend(format!(" flags={flag}").bytes());
         }
         script.extend(&code[line..]);
         script

@@ -16,7 +16,9 @@ pub const CHANNEL: &[u8] = b"__dot__:merges";
 #[must_use]
 pub fn describe(report: &MergeReport, view: &View) -> String {
     let note = &report.note;
-    let mut json = format!("{{\"key\":{}", quoted(&note.key));
+    let (database, key) = replica::Namespace::split(&note.key);
+    let database = if database.index() > 0 { format!(",\"db\":{database}") } else { String::new() };
+    let mut json = format!("{{\"key\":{}{database}", quoted(key));
     let part = match &note.cell {
         CellId { kind: CellKind::Value | CellKind::Deadline | CellKind::Item | CellKind::Note, .. } => String::new(),
         CellId { kind: CellKind::Member | CellKind::Score, name } => format!(",\"member\":{}", quoted(name)),

@@ -2,11 +2,13 @@
 //! `--one-slot` all keys share one slot, as in a standalone Redis, so that a command, script or transaction can take
 //! any keys.
 //!
-//! The first node of a cluster chooses the mode permanently: existing keys are never moved.
+//! The first node of a cluster chooses the mode permanently: existing keys are never moved. For the same reason,
+//! a bucket can be put into one slot, or taken out of it, only while it has no keys.
 
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{PoisonError, RwLock};
 
-use replica::{Actor, Capabilities, Decisions, PARTITIONS, PartitionId};
+use replica::{Actor, Capabilities, Decisions, Namespace, Operation, PARTITIONS, PartitionId, Request};
 
 /// The cluster metadata entry that turns on one-slot mode. On overflow, the greatest names are dropped first.
 const ONE: &[u8] = b"all-in-one-slot";
@@ -16,6 +18,46 @@ pub(crate) const ONLY_SLOT: u16 = 0;
 
 /// The handshake bit that announces one-slot mode. No capability of the replication layer uses it.
 const GREETED_AS_ONE: Capabilities = Capabilities(1 << 48);
+
+/// The handshake bit that announces one-slot buckets.
+const GREETED_WITH_BUCKETS: Capabilities = Capabilities(1 << 49);
+
+/// The prefix of a one-slot bucket's name in the cluster metadata; the key prefix follows.
+const BUCKET: &[u8] = b"bslots:";
+
+/// The slots of the keys with a prefix.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct BucketSlot {
+    /// Whether they are all in the slot of the prefix.
+    pub(crate) is_one: bool,
+    /// Whether writes to them are refused, because `is_one` is about to change.
+    pub(crate) is_closed: bool,
+}
+
+impl BucketSlot {
+    /// Returns its name in the cluster metadata.
+    pub(crate) fn name(prefix: &[u8]) -> Vec<u8> {
+        [BUCKET, prefix].concat()
+    }
+
+    pub(crate) fn bits(self) -> u8 {
+        u8::from(self.is_one) | u8::from(self.is_closed) << 1
+    }
+
+    /// Iterates over the buckets in the cluster metadata, each before those within it.
+    pub(crate) fn all(decisions: &Decisions) -> impl Iterator<Item = (Vec<u8>, Self)> + '_ {
+        decisions.iter().filter_map(|(name, values)| {
+            let prefix = name.strip_prefix(BUCKET)?.to_vec();
+            let bits = values.filter_map(|value| value.first().copied()).reduce(|one, other| one | other)?;
+            Some((prefix, Self { is_one: bits & 1 > 0, is_closed: bits & 2 > 0 }))
+        })
+    }
+}
+
+/// Returns whether the cluster of a node with these capabilities has one-slot buckets.
+pub(crate) fn has_buckets_at(theirs: Capabilities) -> bool {
+    theirs.has(GREETED_WITH_BUCKETS)
+}
 
 /// Returns whether a node with these capabilities is in one-slot mode.
 pub(crate) fn are_one_at(theirs: Capabilities) -> bool {
@@ -34,15 +76,20 @@ pub(crate) fn decide_one(decisions: &mut Decisions, by: Actor) {
 #[derive(Debug)]
 pub struct Slots {
     are_one: AtomicBool,
+    has_buckets: AtomicBool,
+    buckets: RwLock<Vec<(Vec<u8>, BucketSlot)>>,
 }
 
 impl Slots {
     pub(crate) fn new(are_one: bool) -> Self {
-        Self { are_one: AtomicBool::new(are_one) }
+        Self { are_one: AtomicBool::new(are_one), has_buckets: AtomicBool::new(false), buckets: RwLock::default() }
     }
 
-    /// Applies the mode in the cluster metadata, permanently. Returns whether it changed.
+    /// Applies the buckets in the cluster metadata, and its mode permanently. Returns whether the mode changed.
     pub(crate) fn live_by(&self, decisions: &Decisions) -> bool {
+        let buckets = &mut *self.buckets.write().unwrap_or_else(PoisonError::into_inner);
+        *buckets = BucketSlot::all(decisions).collect();
+        self.has_buckets.store(!buckets.is_empty(), Ordering::Relaxed);
         decisions.of(ONE).next().is_some() && !self.are_one.swap(true, Ordering::Relaxed)
     }
 
@@ -55,13 +102,50 @@ impl Slots {
     /// Returns the capabilities that this node announces in the handshake.
     pub(crate) fn greeting(&self) -> Capabilities {
         let bit = if self.are_one() { GREETED_AS_ONE.0 } else { 0 };
-        Capabilities(Capabilities::OURS.0 | bit)
+        let buckets = if self.has_buckets.load(Ordering::Relaxed) { GREETED_WITH_BUCKETS.0 } else { 0 };
+        Capabilities(Capabilities::OURS.0 | bit | buckets)
     }
 
     /// The slot of a key.
     #[must_use]
     pub fn of(&self, key: &[u8]) -> u16 {
-        if self.are_one() { ONLY_SLOT } else { redis_protocol::redis_keyslot(key) }
+        if self.are_one() { ONLY_SLOT } else { redis_protocol::redis_keyslot(self.bucket_of(key).unwrap_or(key)) }
+    }
+
+    /// Returns the shortest prefix of a key that is a bucket of this kind. Costs one atomic load if there are no buckets.
+    #[inline]
+    fn find<'k>(&self, key: &'k [u8], is_so: impl Fn(&BucketSlot) -> bool) -> Option<&'k [u8]> {
+        let buckets = self.has_buckets.load(Ordering::Relaxed).then(|| self.buckets.read())?;
+        let buckets = buckets.unwrap_or_else(PoisonError::into_inner);
+        buckets.iter().find(|(prefix, it)| is_so(it) && key.starts_with(prefix)).map(|(prefix, _)| &key[..prefix.len()])
+    }
+
+    /// Returns the prefix of the one-slot bucket that a key is in.
+    pub(crate) fn bucket_of<'k>(&self, key: &'k [u8]) -> Option<&'k [u8]> {
+        self.find(key, |bucket| bucket.is_one)
+    }
+
+    /// Returns whether a key may not be written, because its bucket is changing its slots.
+    pub(crate) fn is_closed(&self, key: &[u8]) -> bool {
+        self.find(key, |bucket| bucket.is_closed).is_some()
+    }
+
+    /// Returns the state of the bucket with exactly this prefix.
+    pub(crate) fn bucket(&self, prefix: &[u8]) -> BucketSlot {
+        let buckets = self.buckets.read().unwrap_or_else(PoisonError::into_inner);
+        buckets.iter().find(|(known, _)| known == prefix).map(|(_, bucket)| *bucket).unwrap_or_default()
+    }
+
+    /// Returns whether a request would write a key of a closed bucket, or would use a key of a one-slot bucket elsewhere
+    /// because its sender has not heard of the bucket yet.
+    #[inline]
+    pub(crate) fn refuses(&self, request: &Request) -> bool {
+        if !self.has_buckets.load(Ordering::Relaxed) || request.key.is_empty() {
+            return false;
+        }
+        let key = Namespace::split(&request.key).1;
+        self.partition_of(key) != request.partition
+            || (matches!(request.operation, Operation::Write(_)) && self.is_closed(key))
     }
 
     /// The partition of a key.

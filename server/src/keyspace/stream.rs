@@ -2,6 +2,7 @@
 
 pub mod group;
 pub(crate) mod progress;
+pub(crate) mod state;
 
 use std::fmt;
 use std::sync::{Mutex, PoisonError};
@@ -88,8 +89,8 @@ impl EntryId {
 /// The maximum clock difference between workers.
 const AHEAD_MS: u64 = 1_000;
 
-/// The last id that this node issued for any stream. A stream does not remember deleted entries, and a consumer that
-/// read one would miss a new entry with the same id.
+/// The last id that this node issued for any stream. A stream that is deleted forgets its ids, and a consumer that
+/// has read one would miss a new entry with the same id.
 #[derive(Debug, Default)]
 pub struct LastGiven(Mutex<Given>);
 
@@ -135,6 +136,15 @@ impl fmt::Display for EntryId {
 pub fn pack(fields: &[ByteString]) -> Vec<u8> {
     // Writing into memory does not fail for such types.
     postcard::to_allocvec(fields).unwrap_or_default()
+}
+
+/// Returns whether this name and value are those of an entry or of the [`state`].
+pub(crate) fn is_cell(name: &[u8], value: &[u8]) -> bool {
+    if name == state::NAME {
+        state::State::decode(value).is_some()
+    } else {
+        EntryId::from_name(name).and(unpack(value)).is_some()
+    }
 }
 
 /// Decodes the output of [`pack`].

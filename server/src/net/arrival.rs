@@ -3,27 +3,40 @@
 
 use std::time::Duration;
 
-use tokio::net::TcpStream;
+use tokio::net::{TcpStream, UnixStream};
 use tokio_rustls::server::TlsStream;
 
 use crate::net::tls::Duplex;
 
 /// A client's connection, encrypted or not.
 pub(crate) trait Connected: Duplex {
-    /// Returns the underlying socket.
-    fn socket(&self) -> &TcpStream;
+    /// Returns the underlying TCP socket, if it has one.
+    fn socket(&self) -> Option<&TcpStream>;
 }
 
 impl Connected for TcpStream {
-    fn socket(&self) -> &TcpStream {
-        self
+    fn socket(&self) -> Option<&TcpStream> {
+        Some(self)
     }
 }
 
 impl Connected for TlsStream<TcpStream> {
-    fn socket(&self) -> &TcpStream {
-        self.get_ref().0
+    fn socket(&self) -> Option<&TcpStream> {
+        Some(self.get_ref().0)
     }
+}
+
+impl Connected for UnixStream {
+    fn socket(&self) -> Option<&TcpStream> {
+        None
+    }
+}
+
+/// A client's connection that was just accepted.
+pub(crate) enum Accepted {
+    /// With the acceptor of its TLS handshake, if it has one.
+    Tcp(TcpStream, Option<tokio_rustls::TlsAcceptor>),
+    Unix(UnixStream),
 }
 
 /// Turns on kernel receive timestamps. They have no measurable cost, and cannot be obtained afterwards.

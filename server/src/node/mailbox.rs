@@ -76,6 +76,12 @@ pub enum ToWorker {
         /// The command's memory budget, which the answer is charged against.
         budget: Arc<Budget>,
     },
+    /// A new connection on the Unix socket, with its permit.
+    AcceptUnix(std::os::unix::net::UnixStream, ConnectionPermit),
+    /// Evict these keys in turn until the node has room, and report how many were removed.
+    Evict(Vec<(PartitionId, Vec<u8>)>, oneshot::Sender<usize>),
+    /// A cross-slot job has ended: handle the requests that waited for these partitions.
+    Release(Vec<PartitionId>),
 }
 
 /// The messages of one frame from another node.

@@ -1,6 +1,6 @@
 //! Publishes keyspace notifications to the subscribers of this node, or of all nodes.
 
-use replica::{MergeReport, Noted, WriteNote};
+use replica::{MergeReport, Namespace, Noted, WriteNote};
 
 use crate::clients::notifications::{EVENTS, Notifications};
 use crate::clients::pubsub::Topic;
@@ -8,7 +8,7 @@ use crate::config::notify_flags::{CONCURRENCY, EVERYWHERE, Flags, KEYEVENT, KEYS
 use crate::node::Node;
 
 impl Notifications {
-    /// Publishes an event, if its class is enabled.
+    /// Publishes an event on the key with this [stored name](Namespace::stored), if its class is enabled.
     pub fn tell(&self, event: &str, key: &[u8], to: &Node) {
         let flags = self.flags();
         if flags == Flags::default() {
@@ -24,11 +24,12 @@ impl Notifications {
             true => to.publish_everywhere(Topic::Channel, channel, message),
             false => to.pubsub.publish(Topic::Channel, channel, message),
         };
+        let (database, key) = Namespace::split(key);
         if flags.has(KEYSPACE) {
-            publish(&[b"__keyspace@0__:", key].concat(), event.as_bytes());
+            publish(&[format!("__keyspace@{database}__:").as_bytes(), key].concat(), event.as_bytes());
         }
         if flags.has(KEYEVENT) {
-            publish(&[b"__keyevent@0__:", event.as_bytes()].concat(), key);
+            publish(format!("__keyevent@{database}__:{event}").as_bytes(), key);
         }
     }
 

@@ -2,10 +2,11 @@
 
 use std::sync::Arc;
 
-use replica::ByteString;
+use replica::{ByteString, Capabilities, Namespace};
 use serde_bytes::Bytes;
 
 use crate::acl::User;
+use crate::node::Node;
 use crate::request::error::Refused;
 use crate::resp::{Reply, Scanner, parse_integer};
 
@@ -123,6 +124,17 @@ impl<'a> Arguments<'a> {
 
     pub(crate) fn float(&self, index: usize) -> Result<f64, Refused> {
         parse_float(self.get(index)).ok_or_else(|| Reply::not_a_float().into())
+    }
+
+    /// Parses the number of a database.
+    pub(crate) fn database(&self, index: usize, node: &Node) -> Result<Namespace, Reply> {
+        let number = parse_integer(self.get(index)).ok_or_else(Reply::not_an_integer)?;
+        let database = u8::try_from(number).ok().and_then(Namespace::new);
+        let database = database.ok_or_else(|| Reply::error("ERR DB index is out of range"))?;
+        if number > 0 {
+            node.require(Capabilities::NAMESPACES, "has only database 0")?;
+        }
+        Ok(database)
     }
 
     /// Parses a non-negative integer. Anything else gives the error `otherwise`.

@@ -1,6 +1,6 @@
 //! The wire form of a command or transaction that executes on its keys' coordinator.
 
-use replica::{ByteString, CellId, KeyHash, Observed, Write};
+use replica::{ByteString, CellId, KeyHash, Namespace, Observed, Operation, PartitionId, Write};
 use serde::{Deserialize, Serialize};
 use serde_bytes::Bytes;
 
@@ -49,6 +49,61 @@ pub enum Call {
     Ranged(Vec<ByteString>),
     /// Returns a page of the partition's keys, including empty streams, given its start and approximate size.
     AllKeys(KeyHash, u32),
+    /// Returns about this many of the partition's keys, ranked for eviction by the named policy.
+    Sample(u32, String),
+    /// Returns whether the coordinator knows this state of a one-slot bucket. Fails if the bucket is closed and has a key.
+    ConfirmBucket(ByteString, u8),
+}
+
+/// The first bytes of the two envelopes around an encoded call. No [`Call`] starts with them.
+const IN_DATABASE: u8 = 0x7f;
+const ACROSS: u8 = 0x7e;
+
+/// Makes an encoded call refer to the keys of a database. Calls of database 0 have no envelope.
+pub(crate) fn in_database(database: Namespace, call: &mut ByteString) {
+    if database != Namespace::default() {
+        call.0.splice(..0, [IN_DATABASE, database.into()]);
+    }
+}
+
+/// Takes the envelopes off an encoded call, and returns its database too.
+pub(crate) fn open(call: &[u8]) -> (Namespace, &[u8]) {
+    let call = Across::decode(call).map_or(call, |across| across.call);
+    let named = call.strip_prefix(&[IN_DATABASE]).and_then(<[u8]>::split_first);
+    named.and_then(|(number, call)| Some((Namespace::new(*number)?, call))).unwrap_or((Namespace::default(), call))
+}
+
+/// The envelope of a call that may use the keys of any slot. Only a single node executes such calls.
+pub(crate) struct Across<'a> {
+    /// The partitions of its declared keys; at least one.
+    pub(crate) partitions: Vec<PartitionId>,
+    /// Whether it may write.
+    pub(crate) writes: bool,
+    pub(crate) call: &'a [u8],
+}
+
+impl<'a> Across<'a> {
+    #[inline]
+    pub(crate) fn is(operation: &Operation) -> bool {
+        matches!(operation, Operation::Write(Write::Call(call)) if call.0.first() == Some(&ACROSS))
+    }
+
+    pub(crate) fn of(operation: &'a Operation) -> Option<Self> {
+        let Operation::Write(Write::Call(call)) = operation else { return None };
+        Self::decode(&call.0)
+    }
+
+    fn decode(call: &'a [u8]) -> Option<Self> {
+        let ((partitions, writes), call) = postcard::take_from_bytes(call.strip_prefix(&[ACROSS])?).ok()?;
+        Some(Self { partitions, writes, call }).filter(|across| !across.partitions.is_empty())
+    }
+
+    pub(crate) fn to_operation(&self) -> Operation {
+        // Writing into memory does not fail for such types.
+        let mut out = postcard::to_extend(&(&self.partitions, self.writes), vec![ACROSS]).unwrap_or_default();
+        out.extend_from_slice(self.call);
+        Operation::Write(Write::Call(out.into()))
+    }
 }
 
 impl Call {
@@ -113,6 +168,11 @@ pub(crate) fn encode_command(arguments: &Arguments<'_>) -> ByteString {
 #[must_use]
 pub fn said(bytes: &[u8]) -> Reply {
     postcard::from_bytes(bytes).unwrap_or_else(|_| Reply::error("ERR cannot decode the coordinator's reply"))
+}
+
+/// Decodes the reply to a call. After that of an [`Across`] follows the first key that it has written.
+pub(crate) fn said_and_written(bytes: &[u8]) -> (Reply, &[u8]) {
+    postcard::take_from_bytes(bytes).unwrap_or_else(|_| (said(bytes), &[]))
 }
 
 #[cfg(test)]

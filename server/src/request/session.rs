@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Instant;
 
-use replica::{ByteString, Context, Receipt};
+use replica::{ByteString, Context, Namespace, Receipt};
 
 use crate::acl::User;
 use crate::clients::Client;
@@ -16,6 +16,7 @@ use crate::clients::tracking::Own;
 use crate::keyspace::quorums::Quorums;
 use crate::node::Node;
 use crate::request::session_clock::Seen;
+use crate::request::step::Step;
 use crate::resp::{Protocol, Reply};
 use crate::telemetry::latency::Family;
 
@@ -63,6 +64,24 @@ pub struct Session {
     pub family: Family,
     /// The `CLIENT REPLY` mode.
     pub replies: Replies,
+    /// The selected database.
+    pub(crate) database: Namespace,
+    /// Whether its commands count as uses of their keys: `CLIENT NO-TOUCH` is off.
+    pub(crate) touches: bool,
+    /// The number of the current command in the command statistics.
+    pub(crate) counted_as: Option<u16>,
+    /// The rest of the current command. The caller must run it when the command's step has its reply.
+    pub(crate) continuation: Option<Continuation>,
+}
+
+/// The part of a command that needs the session again, given the reply so far.
+pub(crate) type Continuation = Box<dyn FnOnce(Reply, &mut Session, &Arc<Node>) -> Step>;
+
+/// The choices of a connection that each of its requests carries.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Scope {
+    pub(crate) quorums: Quorums,
+    pub(crate) database: Namespace,
 }
 
 /// The owners that scanned partitions for one command: a single receipt for all the partitions.
@@ -138,7 +157,7 @@ pub struct Transaction {
     pub is_broken: bool,
 }
 
-/// The keys that a connection watches, with their digests at the time of `WATCH`.
+/// The [stored names](Namespace::stored) of the keys that a connection watches, with their digests at the time of `WATCH`.
 #[derive(Debug, Default)]
 pub struct Watched {
     keys: RefCell<BTreeMap<ByteString, u64>>,
@@ -151,6 +170,10 @@ impl Watched {
     #[must_use]
     pub fn keys(&self) -> Vec<Vec<u8>> {
         self.keys.borrow().keys().map(|key| key.0.clone()).collect()
+    }
+
+    pub(crate) fn count(&self) -> usize {
+        self.keys.borrow().len()
     }
 
     /// Returns whether nothing is watched.
@@ -226,7 +249,27 @@ impl Session {
             closing: false,
             family: Family::NONE,
             replies: Replies::On,
+            database: Namespace::default(),
+            touches: true,
+            counted_as: None,
+            continuation: None,
         }
+    }
+
+    #[inline]
+    pub(crate) fn scope(&self) -> Scope {
+        Scope { quorums: self.quorums, database: self.database }
+    }
+
+    pub(crate) fn select(&mut self, database: Namespace) {
+        self.database = database;
+        self.client.note_database(database);
+    }
+
+    /// Stops watching keys, and returns those that were watched.
+    pub(crate) fn unwatch(&mut self) -> Rc<Watched> {
+        self.client.note_watched(0);
+        std::mem::take(&mut self.watched)
     }
 
     /// Returns the memory held for the transaction, watched keys and subscriptions. Subscriptions count twice, because
@@ -246,6 +289,8 @@ impl Session {
         self.end_transaction();
         self.client.rename("");
         self.client.spare(false);
+        self.select(Namespace::default());
+        self.unwatch();
         let fresh = Self::with(Arc::clone(&self.client), self.subscriber.clone());
         *self = Self { is_authenticated: node.acl.is_open(), ..fresh };
         self.become_user(node.acl.default_user());
@@ -265,6 +310,7 @@ impl Session {
             || !self.watched.is_empty()
             || self.quorums != Quorums::default()
             || self.seen.is_some()
+            || self.database != Namespace::default()
             || self.mode != Mode::Off
     }
 

@@ -1,10 +1,22 @@
 //! Read helpers for handlers that run on the coordinator.
 
 use crdt::reading;
-use replica::{CellId, CellKind, Found, Keys, Read};
+use replica::{CellId, CellKind, Found, Keys, Namespace, Read};
 
 use crate::request::error::Refused;
 use crate::resp::Reply;
+
+/// Runs `work` on the keys of a database, or with `None` on stored names. Any `SELECT` that it makes ends with it.
+pub(crate) fn within<T>(
+    database: Option<Namespace>,
+    keys: &mut Keys<'_, '_>,
+    work: impl FnOnce(&mut Keys<'_, '_>) -> T,
+) -> T {
+    let before = keys.select(database);
+    let result = work(keys);
+    keys.select(before);
+    result
+}
 
 /// Reads a key, and fails with `WRONGTYPE` if it exists with another type.
 pub(crate) fn of_kind(keys: &Keys<'_, '_>, key: &[u8], kind: CellKind, read: &Read) -> Result<Found, Refused> {

@@ -3,8 +3,11 @@
 //! Pipelined commands do not wait for each other. Each has a slot in the [`Outbox`], and the filled slots at its head
 //! are written together.
 
+use std::cell::Cell;
 use std::future::poll_fn;
 use std::net::SocketAddr;
+use std::os::fd::AsRawFd as _;
+use std::path::Path;
 use std::pin::pin;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -20,13 +23,13 @@ use tokio_rustls::TlsAcceptor;
 use crate::clients::admission::Admission;
 use crate::clients::pubsub::{Delivery, Messages};
 use crate::command::{dispatch, scripting};
-use crate::net::arrival::{self, Connected};
+use crate::net::arrival::{self, Accepted, Connected};
 use crate::net::tls::HANDSHAKE_TIME;
 use crate::node::Node;
 use crate::node::drain::Stage;
 use crate::peer::IN_ORDER_BYTES;
 use crate::request::arguments::Arguments;
-use crate::request::session::{Mode, Session};
+use crate::request::session::{Continuation, Mode, Session};
 use crate::resp::{Access, Limits, Reply, Scan, Scanner};
 use crate::runtime::outbox::Outbox;
 use crate::runtime::worker::WorkerRef;
@@ -49,6 +52,18 @@ const NOTICED: Duration = Duration::from_millis(10);
 /// The TCP keepalive time, as in Redis.
 const VANISHED_TIME: Duration = Duration::from_secs(300);
 
+/// Serves a new connection of any kind until it closes.
+pub(crate) async fn accept_any(client: Accepted, worker: WorkerRef, node: Arc<Node>) {
+    match client {
+        Accepted::Tcp(stream, tls) => accept(stream, tls, worker, node).await,
+        Accepted::Unix(stream) => {
+            let path = node.options.unixsocket.as_deref().unwrap_or(Path::new("")).display().to_string();
+            let address = format!("{}:0", path.replace(|it: char| it.is_whitespace() || it.is_control(), "_"));
+            serve(stream, address.clone(), address, worker, node).await;
+        }
+    }
+}
+
 /// Serves a new connection until it closes, over TLS if an acceptor is given.
 pub async fn accept(stream: TcpStream, tls: Option<TlsAcceptor>, worker: WorkerRef, node: Arc<Node>) {
     let name = |address: std::io::Result<SocketAddr>| address.map_or_else(|_| "?".to_owned(), |a| a.to_string());
@@ -69,6 +84,7 @@ pub async fn accept(stream: TcpStream, tls: Option<TlsAcceptor>, worker: WorkerR
 async fn serve(stream: impl Connected, peer: String, local: String, worker: WorkerRef, node: Arc<Node>) {
     let (session, messages) = Session::new(&node, peer, local);
     let (id, client) = (session.id, Arc::clone(&session.client));
+    client.note_socket(stream.socket().map(TcpStream::as_raw_fd));
     node.clients.enter(&client);
     let ended = tokio::select! {
         ended = Connection::new(worker, Arc::clone(&node), session).run(stream, messages) => ended,
@@ -110,6 +126,10 @@ struct Connection {
     last_came_at: Instant,
     /// The buffer size last reported.
     counted_bytes: usize,
+    /// The rest of the last command, which needs the session: with the reply so far, and whether the client wants one.
+    unfinished: Option<(Continuation, Rc<Cell<Option<Reply>>>, bool)>,
+    /// The next command waits for eviction, or for a pause to end.
+    is_delayed: Cell<bool>,
     /// A command was executed since the last turn ended.
     has_worked: bool,
     closing: bool,
@@ -139,6 +159,8 @@ impl Connection {
             came_at: None,
             last_came_at: Instant::now(),
             counted_bytes: 0,
+            unfinished: None,
+            is_delayed: Cell::new(false),
             has_worked: false,
             closing: false,
             has_ended: false,
@@ -160,6 +182,10 @@ impl Connection {
             if self.outbox.is_waiting() {
                 self.came_at = None;
             }
+            if self.unfinished.is_some() && self.outbox.under_way() == 0 {
+                self.finish();
+                continue;
+            }
             let out = self.outbox.take();
             self.count_buffers(out.len());
             if !out.is_empty() {
@@ -169,11 +195,18 @@ impl Connection {
             drop(out);
             // Replies that completed during the write are still to be sent.
             let is_all_told = self.outbox.ready_bytes() == 0;
-            if self.closing && is_all_told && (self.outbox.under_way() == 0 || self.outbox.is_waiting()) {
+            if self.closing
+                && is_all_told
+                && self.unfinished.is_none()
+                && (self.outbox.under_way() == 0 || self.outbox.is_waiting())
+            {
                 return stream.shutdown().await;
             }
             let crowd = self.worker.crowd();
-            let reads = !self.closing && self.outbox.has_room() && crowd.has_room(self.outbox.under_way());
+            let reads = !self.closing
+                && self.unfinished.is_none()
+                && self.outbox.has_room()
+                && crowd.has_room(self.outbox.under_way());
             // A connection at its own limit resumes on its own replies and does not wait for room: two such connections
             // would wake each other forever.
             let is_crowded = !crowd.has_room(0);
@@ -193,6 +226,7 @@ impl Connection {
             let room = self.input.capacity() - self.input.len();
             // Keep reading while a command is blocked, to notice a disconnect.
             let reads = reads || (!self.closing && self.outbox.is_waiting() && self.input.len() < READ_AHEAD_BYTES);
+            self.session.client.note_activity(self.outbox.under_way() > 0);
             // Not biased: a client that receives many messages must still be read.
             tokio::select! {
                 message = messages.recv() => match message {
@@ -244,6 +278,13 @@ impl Connection {
         let bytes = self.input.capacity() + self.scanner.held_bytes() + self.session.held_bytes() + replies;
         if bytes.abs_diff(self.counted_bytes) >= COUNTED_BYTES {
             self.counted_bytes = bytes;
+            let queued = self.session.transaction.as_ref().map_or(0, |transaction| transaction.bytes);
+            self.session.client.note_buffers([
+                self.input.len(),
+                self.input.capacity() - self.input.len(),
+                queued,
+                replies,
+            ]);
             let limit_bytes = self.node.config.clients_bytes.get();
             if self.node.clients.note_buffered(&self.session.client, bytes as u64, limit_bytes) {
                 self.node.stats.evict_client();
@@ -281,7 +322,7 @@ impl Connection {
     /// block forever ends here.
     fn is_done(&mut self) -> bool {
         if self.outbox.is_waiting() {
-            return dispatch::ends_with_client(self.session.client.command());
+            return !self.is_delayed.get() && dispatch::ends_with_client(self.session.client.command());
         }
         !self.has_input()
     }
@@ -294,6 +335,7 @@ impl Connection {
         self.outbox.ended_at.set(Some(began));
         while self.session.now.saturating_duration_since(began) < TURN_TIME
             && !self.closing
+            && self.unfinished.is_none()
             && self.outbox.has_room()
             && self.worker.crowd().has_room(self.outbox.under_way())
         {
@@ -303,10 +345,18 @@ impl Connection {
                     let arguments = Arguments::new(&self.scanner, &self.input[self.done..]);
                     if self.node.pause.holds().is_some_and(|held| dispatch::is_held_up(&arguments, &self.session, held))
                     {
-                        self.wait_for_unpause();
+                        let node = Arc::clone(&self.node);
+                        self.wait_for(async move { node.pause.over().await });
                         break;
                     }
-                    let in_turn = dispatch::is_in_turn(&arguments);
+                    if self.node.awaits_eviction() && dispatch::may_add_data(&arguments) {
+                        let node = Arc::clone(&self.node);
+                        self.wait_for(async move { node.eviction().await });
+                        break;
+                    }
+                    self.outbox.is_scattered.set(self.outbox.is_scattered.get() && self.outbox.under_way() > 0);
+                    let may_overtake = self.outbox.is_scattered.get() && dispatch::may_cross(&arguments, &self.node);
+                    let in_turn = may_overtake || dispatch::is_in_turn(&arguments);
                     // Between nodes, a long command could overtake others or be overtaken.
                     let is_long = len + scripting::source_bytes(&arguments, &self.node) > IN_ORDER_BYTES;
                     // With tracking, an invalidation must follow its reply, so nothing else may be in flight. A command
@@ -330,14 +380,44 @@ impl Connection {
         self.has_worked = true;
     }
 
-    /// Waits for the pause to end. The input stays buffered and is scanned again then.
-    fn wait_for_unpause(&self) {
-        let node = Arc::clone(&self.node);
+    /// Waits before the next command. The input stays buffered and is scanned again then.
+    fn wait_for(&self, event: impl Future<Output = ()> + 'static) {
+        self.is_delayed.set(true);
         let over = async move {
-            node.pause.over().await;
+            event.await;
             None
         };
         self.outbox.wait(self.outbox.open_slot(), self.session.protocol, over);
+    }
+
+    /// Opens the reply slot of a command.
+    #[inline]
+    fn begin(&self, at: Instant, what: SmallVec<[u8; 48]>) -> InFlight {
+        InFlight {
+            outbox: Rc::clone(&self.outbox),
+            slot: self.outbox.open_slot(),
+            protocol: self.session.protocol,
+            at,
+            now: at,
+            family: Family::NONE,
+            counted_as: None,
+            what,
+            client: Arc::clone(&self.session.client),
+            turn: self.worker.crowd().enter(),
+            seen: self.session.seen.clone(),
+            is_heard: true,
+        }
+    }
+
+    /// Runs the rest of the last command, whose first part has ended.
+    fn finish(&mut self) {
+        let Some((rest, reply, is_heard)) = self.unfinished.take() else { return };
+        let reply = reply.take().unwrap_or_else(|| Reply::error("ERR the command ended without a reply"));
+        let step = rest(reply, &mut self.session, &self.node);
+        let begun = InFlight { is_heard, ..self.begin(Instant::now(), SmallVec::from_slice(b"EXEC")) };
+        Gather::start(step, begun, &self.node, &self.worker);
+        self.worker.settle();
+        self.has_worked = true;
     }
 
     fn execute(&mut self) {
@@ -347,25 +427,23 @@ impl Connection {
         }
         let at = self.outbox.ended_at.take().unwrap_or_else(Instant::now);
         self.session.now = at;
-        let mut begun = InFlight {
-            outbox: Rc::clone(&self.outbox),
-            slot: self.outbox.open_slot(),
-            protocol: self.session.protocol,
-            at,
-            now: at,
-            family: Family::NONE,
-            what: shown(&arguments),
-            client: Arc::clone(&self.session.client),
-            turn: self.worker.crowd().enter(),
-            seen: self.session.seen.clone(),
-            is_heard: true,
-        };
+        self.is_delayed.set(false);
+        let mut begun = self.begin(at, shown(&arguments));
         self.session.replies.begin();
         let step = dispatch::run(&arguments, &mut self.session, &self.node);
         let waited = self.came_at.map_or(Duration::ZERO, |came_at| at.saturating_duration_since(came_at));
         let expected = begun.turn.crowd().expected();
-        let step = if waited < NOTICED { step } else { step.in_time_left(waited, expected) };
+        let mut step = if waited < NOTICED { step } else { step.in_time_left(waited, expected) };
         begun.is_heard = self.session.replies.end();
+        begun.counted_as = self.session.counted_as;
+        if let Some(rest) = self.session.continuation.take() {
+            let reply = Rc::new(Cell::new(None));
+            self.unfinished = Some((rest, Rc::clone(&reply), std::mem::take(&mut begun.is_heard)));
+            step = step.map_reply(move |so_far| {
+                reply.set(Some(so_far));
+                Reply::Null
+            });
+        }
         self.closing = self.session.closing;
         // HELLO is answered in the protocol it has chosen.
         begun.protocol = self.session.protocol;
@@ -387,7 +465,8 @@ async fn read(
     poll_fn(|cx| {
         let now = Instant::now();
         let longest = now.saturating_duration_since(last_came_at);
-        let waited = if crowd.is_late(now) { arrival::waited(stream.socket()).min(longest) } else { Duration::ZERO };
+        let socket = stream.socket().filter(|_| crowd.is_late(now));
+        let waited = socket.map_or(Duration::ZERO, |socket| arrival::waited(socket).min(longest));
         pin!(stream.read_buf(input)).poll(cx).map(|read| Ok((read?, now - waited)))
     })
     .await

@@ -291,6 +291,10 @@ async fn find_once(place: &Place, node: &Node, own: SocketAddr) -> Result<(NodeI
                 return match are_one {
                     Some(are_one) if are_one != would_be_one => Err(Error::OtherSlots { address, are_one }),
                     Some(_) if !node.options.bring_keys => Err(Error::OwnKeys(address)),
+                    Some(_) if node.brings_slot_buckets || slots::has_buckets_at(other.capabilities) => {
+                        let why = "this node or the cluster has ONESLOT buckets, so their keys would be in different slots: start this node with an empty directory, and copy its keys with `dotted backup` and `dotted restore --replace`";
+                        Err(Error::Setting("--bring-keys".to_owned(), why.to_owned()))
+                    }
                     _ => check_reachable(&other, address).await.map(|()| (other.node, address)),
                 };
             }

@@ -40,6 +40,8 @@ pub struct Outbox {
     pub(super) waiting: RefCell<Option<AbortHandle>>,
     /// The next or latest command must run alone.
     pub(super) in_turn: Cell<bool>,
+    /// A request in flight may not have reached its partition yet, so a cross-slot call could overtake it.
+    pub(super) is_scattered: Cell<bool>,
     /// When the last command ended. The next of a pipeline starts then, which saves a reading of the clock.
     pub(super) ended_at: Cell<Option<Instant>>,
 }
@@ -56,6 +58,7 @@ impl Default for Outbox {
             waker: Cell::default(),
             waiting: RefCell::default(),
             in_turn: Cell::default(),
+            is_scattered: Cell::default(),
             ended_at: Cell::default(),
         }
     }

@@ -1,29 +1,32 @@
 //! A worker: one thread with one replica core and its share of the partitions. This file routes requests and answers
 //! and executes the core's actions; `event_loop` drives it.
 //!
-//! Workers share nothing: a request for another worker's partition travels there as a message, and the answer travels
+//! A request for another worker's partition travels there as a message, and the answer travels
 //! back. At the end of a turn its writes go to the disk thread in one piece, after its messages to other nodes.
 
 mod bulk;
+mod cross_slot;
 pub(crate) mod event_loop;
 pub mod gather;
 mod jobs;
 mod settings;
+pub(crate) mod shards;
 
 use std::cell::RefCell;
 use std::collections::{HashMap, VecDeque};
 use std::rc::Rc;
-use std::sync::Arc;
+use std::sync::{Arc, MutexGuard};
 use std::time::{Duration, Instant};
 
 use replica::{
-    Action, Actor, Answer, Batch, Core, Event, Failure, Job, Message, NodeId, Now, Operation, PARTITIONS, PartitionId,
-    Request, RequestId, Write,
+    Action, Actor, Answer, Core, Event, Failure, Job, Locate, Message, Namespace, NodeId, Now, Operation, PARTITIONS,
+    PartitionId, Request, RequestId,
 };
 use tokio::sync::oneshot;
 
 use crate::clients::admission::{Admission, HELD_BYTES};
 use crate::command::procedures::Commands;
+use crate::command::spec::effects;
 use crate::error::Error;
 use crate::node::Node;
 use crate::node::budget::Budget;
@@ -31,12 +34,15 @@ use crate::node::mailbox::{FromPeer, ToWorker, worker_of};
 use crate::os::clock;
 use crate::peer::transit::HeldUp;
 use crate::peer::{CreditGuard, PeerFrame};
+use crate::request::call::Across;
+use crate::resp::Reply;
 use crate::runtime::throttle::Throttle;
 use crate::runtime::worker::bulk::Bulk;
+use crate::runtime::worker::cross_slot::Crossing;
 use crate::runtime::worker::gather::Gather;
 use crate::runtime::worker::settings::settings;
+use crate::runtime::worker::shards::{Shard, Shards};
 use crate::storage::disk::stack::PrefixRemovals;
-use crate::storage::disk::view::DiskView;
 
 /// The maximum number of messages that one turn takes from the inbox.
 const TURN_MESSAGES: usize = 512;
@@ -86,8 +92,8 @@ enum PutOff {
 /// The state of one worker.
 pub struct Worker {
     index: usize,
-    core: Core,
-    disk: DiskView,
+    shards: Shards,
+    locate: Arc<Locate>,
     node: Arc<Node>,
     waiters: HashMap<RequestId, Waiter, foldhash::fast::FixedState>,
     next_id: u64,
@@ -101,6 +107,8 @@ pub struct Worker {
     actions: Vec<Action>,
     /// The jobs of this turn, each with the client that causes its writes.
     jobs: Vec<(Job, Option<u64>)>,
+    /// Cross-slot calls of this turn that must wait, or need a job.
+    crossings: Vec<Crossing>,
     /// The clients of unanswered requests, while any client tracks keys. A request may wait for a job.
     writers: foldhash::HashMap<RequestId, u64>,
     answered: VecDeque<(Rc<Gather>, usize, Answer)>,
@@ -114,6 +122,8 @@ pub struct Worker {
     timed_ms: Option<u64>,
     throttle: Throttle,
     ticks: u64,
+    /// The bytes that wait for the disk, as of the last event.
+    backlog_bytes: usize,
     /// The stand-in bytes last reported.
     standing_bytes: u64,
 }
@@ -122,8 +132,39 @@ pub struct Worker {
 #[derive(Clone)]
 pub struct WorkerRef(Rc<RefCell<Worker>>, Rc<Admission>);
 
+impl Node {
+    /// Returns the prefix removals that batches may use. A tracking client gets an invalidation for each key that another
+    /// node's flush removes.
+    fn prefix_removals(&self) -> PrefixRemovals {
+        if self.tracking.notes_keys() { PrefixRemovals::Cells } else { PrefixRemovals::All }
+    }
+}
+
+impl Shard {
+    /// Stages the batch among an event's actions, and takes the event's jobs. Returns the disk backlog.
+    #[inline]
+    fn commit(
+        &mut self,
+        (worker, node): (usize, &Node),
+        actions: &mut Vec<Action>,
+        jobs: &mut Vec<(Job, Option<u64>)>,
+        writer: Option<u64>,
+    ) -> usize {
+        if let Some(Action::Write(_)) = actions.first()
+            && let Action::Write(batch) = actions.remove(0)
+        {
+            node.waiting_clients.wake(&batch);
+            node.tracking.note(&batch, writer);
+            self.disk.stage(batch);
+            node.memory.note(worker, self.core.usage());
+        }
+        jobs.extend(std::iter::from_fn(|| self.core.take_job()).map(|job| (job, writer)));
+        self.disk.backlog_bytes()
+    }
+}
+
 impl Worker {
-    fn new(index: usize, node: Arc<Node>) -> Result<Self, Error> {
+    fn new(index: usize, node: Arc<Node>, shards: Shards) -> Result<Self, Error> {
         let disk = node.disk.view(index);
         let share = (0..PARTITIONS).filter_map(PartitionId::new).filter(|p| worker_of(*p, node.workers()) == index);
         let actor = Actor { node: node.id, incarnation: node.incarnation() };
@@ -131,11 +172,12 @@ impl Worker {
         let core =
             core.map(|core| core.with_procedures(Arc::new(Commands::of(&node))).with_scales(node.scales.clone()));
         let core = core.map_err(|why| Error::DamagedData { path: node.options.data.clone(), why: why.to_string() })?;
-        let throttle = Throttle::new(&node.latencies);
+        shards.set(index, Shard { core, disk });
+        let (throttle, of) = (Throttle::new(&node.latencies), Arc::clone(&node));
         Ok(Self {
             index,
-            core,
-            disk,
+            shards,
+            locate: Arc::new(move |key| of.slots.partition_of(key)),
             node,
             waiters: HashMap::default(),
             next_id: 0,
@@ -145,6 +187,8 @@ impl Worker {
             wall: (Instant::now(), clock::wall()),
             actions: Vec::new(),
             jobs: Vec::new(),
+            crossings: Vec::new(),
+            backlog_bytes: 0,
             writers: foldhash::HashMap::default(),
             answered: VecDeque::new(),
             settling: false,
@@ -175,20 +219,33 @@ impl Worker {
     fn handle_at(&mut self, now: Now, event: Event, writer: Option<u64>) {
         // Also needed in connection tasks, whose panics the runtime would catch.
         let _abort_on_panic = AbortOnPanic;
-        // A tracking client gets an invalidation for each key that a flush removes.
-        self.disk.removals = if self.node.tracking.count() > 0 { PrefixRemovals::Cells } else { PrefixRemovals::All };
-        self.core.handle(now, event, &self.disk, &mut self.actions);
-        self.act(writer);
+        let mut shard = self.shards.lock(self.index);
+        let Shard { core, disk } = &mut *shard;
+        disk.removals = self.node.prefix_removals();
+        core.handle(now, event, disk, &mut self.actions);
+        self.backlog_bytes = shard.commit((self.index, &self.node), &mut self.actions, &mut self.jobs, writer);
+        drop(shard);
+        self.act();
     }
 
-    /// Tells blocked and tracking clients of a batch.
-    fn announce(&self, batch: &Batch, writer: Option<u64>) {
-        self.node.waiting_clients.wake(batch);
-        self.node.tracking.note(batch, writer);
+    /// Handles the events that waited for a job, before any cross-slot call of another worker.
+    fn resume(&mut self, mut shard: MutexGuard<'_, Shard>, waiting: Vec<Event>) {
+        let _abort_on_panic = AbortOnPanic;
+        for event in waiting {
+            let writer = if let Event::Client(id, _) = &event { self.writers.get(id).copied() } else { None };
+            for (event, writer) in writer.map(|_| (Event::Due, None)).into_iter().chain([(event, writer)]) {
+                let (Shard { core, disk }, mut actions) = (&mut *shard, Vec::new());
+                core.handle(self.now_at(Instant::now()), event, disk, &mut actions);
+                self.backlog_bytes = shard.commit((self.index, &self.node), &mut actions, &mut self.jobs, writer);
+                self.actions.append(&mut actions);
+            }
+        }
+        drop(shard);
+        self.act();
     }
 
-    /// Performs the core's actions.
-    fn act(&mut self, writer: Option<u64>) {
+    /// Performs the core's actions, whose batch is staged already.
+    fn act(&mut self) {
         let mut actions = std::mem::take(&mut self.actions);
         for action in actions.drain(..) {
             if let Action::Answer(id, _) = &action
@@ -197,10 +254,7 @@ impl Worker {
                 self.writers.remove(id);
             }
             match action {
-                Action::Write(batch) => {
-                    self.announce(&batch, writer);
-                    self.disk.stage(batch);
-                }
+                Action::Write(_) => unreachable!("a batch is staged under the shard's lock"),
                 Action::Send(to, message) => self.send(to, message),
                 Action::Answer(id, answer) if id == self.starting.0 => self.starting.1 = Some(answer),
                 Action::Answer(id, answer) => self.answer(id, answer),
@@ -228,7 +282,6 @@ impl Worker {
             }
         }
         self.actions = actions;
-        self.jobs.extend(std::iter::from_fn(|| self.core.take_job()).map(|job| (job, writer)));
     }
 
     /// Queues a message until the end of the turn. A large one is encoded on another thread.
@@ -273,25 +326,37 @@ impl Worker {
 
     /// Returns the disk backlog if it is over the limit.
     fn is_busy(&self) -> Option<u64> {
-        let (backlog, limit) = (self.disk.backlog_bytes() as u64, self.node.config.backlog_bytes.get());
+        let (backlog, limit) = (self.backlog_bytes as u64, self.node.config.backlog_bytes.get());
         (backlog > limit / self.node.workers() as u64).then_some(backlog)
     }
 
-    /// Fails a forwarded write, changing nothing, if the disk backlog is over the limit or its client may already have
-    /// been told that it failed. After a stall, executing such a write would overwrite what clients have written since.
+    /// Fails a forwarded request for the wrong slot. Fails a forwarded write, changing nothing, if the disk backlog or the
+    /// keys are over their limit, or its client may already have been told that it failed. After a stall, executing such a
+    /// write would overwrite what clients have written since.
     fn is_refused(&self, from: NodeId, message: &Message, held_up: HeldUp) -> bool {
-        let (Message::Forward(ticket, request) | Message::ForwardWrite(ticket, request)) = message else {
+        let (Message::Forward(ticket, request)
+        | Message::ForwardWrite(ticket, request)
+        | Message::ForwardRead(ticket, request, _)) = message
+        else {
             return false;
         };
-        let Request { partition, operation: Operation::Write(_), .. } = request else { return false };
+        if self.node.tracks_use() && !request.key.is_empty() {
+            self.node.touch([Namespace::split(&request.key).1]);
+        }
+        let Request { partition, operation, .. } = request;
         let failure = match self.is_busy() {
+            _ if self.node.slots.refuses(request) => Failure::NotAnOwner,
+            _ if !matches!(operation, Operation::Write(_)) => return false,
             _ if held_up.is_given_up => {
                 self.node.peers.counters.dropped_late();
                 let silent = vec![self.node.id];
                 Failure::NoQuorum { needed: 1, answered: Vec::new(), silent, may_take_effect: false }
             }
             Some(backlog_bytes) => Failure::Busy { backlog_bytes },
-            None => return false,
+            None => match self.node.out_of_memory().filter(|_| effects::adds_data(operation)) {
+                Some(Reply::Error(why)) => Failure::Application(why.as_bytes().into()),
+                _ => return false,
+            },
         };
         let said = Message::Forwarded(*ticket, *partition, Answer::Failed(failure));
         self.node.peers.send(from, &PeerFrame::Core(Box::new(said)));
@@ -354,15 +419,25 @@ impl Worker {
     fn start(&mut self, request: Request, waiter: Waiter, client: Option<u64>) {
         self.next_id += 1;
         let id = RequestId(self.next_id);
-        let owner = worker_of(request.partition, self.node.workers());
         let over_budget = waiter.budget().and_then(Budget::refusal);
         self.waiters.insert(id, waiter);
         if let Some(refused) = over_budget {
             return self.answer(id, refused);
         }
+        self.route(id, request, client);
+    }
+
+    /// Returns the worker that executes a request. A cross-slot call stays where it is.
+    fn executor(&self, request: &Request) -> usize {
+        if Across::is(&request.operation) { self.index } else { worker_of(request.partition, self.node.workers()) }
+    }
+
+    fn route(&mut self, id: RequestId, request: Request, client: Option<u64>) {
+        let owner = self.executor(&request);
         if owner == self.index
             && matches!(request.operation, Operation::Write(_))
             && let Some(backlog_bytes) = self.is_busy()
+            && Across::of(&request.operation).is_none_or(|across| across.writes)
         {
             return self.answer(id, Answer::Failed(Failure::Busy { backlog_bytes }));
         }
@@ -374,9 +449,15 @@ impl Worker {
 
     /// Hands a client's request to the core.
     fn submit(&mut self, id: RequestId, request: Request, client: Option<u64>, at: Instant) {
-        // A client that clears everything gets an invalidation per key: it cannot know which keys existed.
-        let names_keys = !matches!(request.operation, Operation::Write(Write::Clear));
-        let writer = client.filter(|_| names_keys && self.node.tracking.count() > 0);
+        if Across::is(&request.operation) {
+            self.cross(id, request, client);
+            return self.act();
+        }
+        if self.node.slots.refuses(&request) {
+            self.actions.push(Action::Answer(id, Answer::Failed(Failure::NotAnOwner)));
+            return self.act();
+        }
+        let writer = client.filter(|_| self.node.tracking.count() > 0);
         let now = self.now_at(at);
         if let Some(writer) = writer {
             self.writers.insert(id, writer);
@@ -399,16 +480,15 @@ impl WorkerRef {
         let worker = self.0.borrow();
         let is_here = worker_of(request.partition, worker.node.workers()) == worker.index;
         // It must not overtake a write that was put off.
-        let may_start = is_here && worker.put_off.is_empty();
-        may_start.then(|| read(&worker.core, worker.now_at(at), request, &worker.disk)).flatten()
+        let may_start = is_here && worker.put_off.is_empty() && matches!(request.operation, Operation::Read(_));
+        let shard = may_start.then(|| worker.shards.lock(worker.index))?;
+        read(&shard.core, worker.now_at(at), request, &shard.disk)
     }
 
     /// Returns whether [`WorkerRef::start_now`] may take a request: it is this worker's, and nothing holds it up.
     fn may_start_now(&self, request: &Request) -> bool {
         let worker = self.0.borrow();
-        worker_of(request.partition, worker.node.workers()) == worker.index
-            && !worker.must_put_off()
-            && worker.is_busy().is_none()
+        worker.executor(request) == worker.index && !worker.must_put_off() && worker.is_busy().is_none()
     }
 
     /// Starts a request, and returns its answer if that is ready at once. Otherwise the caller must
@@ -421,6 +501,11 @@ impl WorkerRef {
         worker.submit(id, request, Some(client), at);
         worker.starting.0 = RequestId(0);
         worker.starting.1.take().ok_or(id)
+    }
+
+    /// Returns whether a cross-slot call of this turn has not been executed yet.
+    fn has_crossings(&self) -> bool {
+        !self.0.borrow().crossings.is_empty()
     }
 
     fn await_answer(&self, id: RequestId, gather: Rc<Gather>) {
@@ -438,7 +523,7 @@ impl WorkerRef {
     fn set_timer(&self) {
         let worker = &mut *self.0.borrow_mut();
         let is_earlier = |due_ms: &u64| worker.timed_ms.is_none_or(|timed_ms| *due_ms < timed_ms);
-        let Some(due_ms) = worker.core.due_ms().filter(is_earlier) else { return };
+        let Some(due_ms) = worker.shards.lock(worker.index).core.due_ms().filter(is_earlier) else { return };
         worker.timed_ms = Some(due_ms);
         let wait = Duration::from_millis(due_ms).saturating_sub(worker.started.elapsed());
         let this = self.clone();
@@ -482,8 +567,14 @@ impl WorkerRef {
         {
             let worker = &mut *self.0.borrow_mut();
             worker.send_turn();
-            if let Some(piece) = worker.disk.next_piece() {
+            let mut shard = worker.shards.lock(worker.index);
+            if let Some(piece) = shard.disk.next_piece() {
                 worker.node.peers.after_sending(move || piece.submit());
+            }
+            worker.backlog_bytes = shard.disk.backlog_bytes();
+            drop(shard);
+            if worker.node.awaits_eviction() {
+                worker.node.memory.is_needed.notify_one();
             }
             let is_busy = worker.is_busy().is_some();
             worker.node.set_busy(worker.index, is_busy);
@@ -493,5 +584,6 @@ impl WorkerRef {
         }
         self.set_timer();
         self.start_jobs();
+        self.continue_crossings();
     }
 }

@@ -167,6 +167,9 @@ impl Node {
 
     /// Sends an application's request. Its calls are tagged, to distinguish them from the node's own commands.
     fn ask_own(&self, mut request: Request) -> impl Future<Output = Answer> + Send + use<> {
+        if self.slots.bucket_of(&request.key).is_some() {
+            request.partition = self.slots.partition_of(&request.key);
+        }
         let call = match &mut request.operation {
             Operation::Write(Write::Call(call)) | Operation::Read(Read::Call(call)) => Some(call),
             _ => None,
@@ -251,7 +254,7 @@ impl Node {
         on_progress: impl FnMut(&Sweep),
     ) -> Result<Mapped, Failure> {
         let job = Job { pattern: None, what: What::Own(job.into()) };
-        let sweep = self.execute(&job, on_progress).await?;
+        let sweep = self.execute(&job, replica::Namespace::default(), on_progress).await?;
         Ok(sweep.results().map(|(name, value)| (name.clone(), value.clone())).collect())
     }
 }

@@ -2,6 +2,7 @@
 
 use std::io::Write as _;
 use std::net::{SocketAddr, TcpListener};
+use std::os::unix::net::UnixListener;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -32,11 +33,18 @@ const FULL: &[u8] = b"-ERR max number of clients reached\r\n";
 const MAX_LINGERING: usize = 64;
 const LINGER_TIME: Duration = Duration::from_secs(1);
 
+/// A listener for clients.
+enum Door {
+    /// With whether it takes TLS.
+    Tcp(tokio::net::TcpListener, bool),
+    Unix(tokio::net::UnixListener),
+}
+
 /// The sockets and addresses that the first worker takes over.
 pub(crate) struct Network {
-    pub(crate) clients: TcpListener,
-    /// The listener for TLS clients.
-    pub(crate) secret: Option<TcpListener>,
+    /// The listeners for clients, each with whether it takes TLS.
+    pub(crate) clients: Vec<(TcpListener, bool)>,
+    pub(crate) unix: Option<UnixListener>,
     pub(crate) peers: TcpListener,
     pub(crate) wanted: UnboundedReceiver<(NodeId, SocketAddr)>,
     pub(crate) peer_address: SocketAddr,
@@ -45,8 +53,10 @@ pub(crate) struct Network {
 }
 
 pub(crate) async fn start_network(node: &Arc<Node>, network: Network) -> Result<(), Error> {
-    let Network { clients, secret, peers, wanted, peer_address, moved_from } = network;
-    let clients = tokio::net::TcpListener::from_std(clients).map_err(Error::Thread)?;
+    let Network { clients, unix, peers, wanted, peer_address, moved_from } = network;
+    let tcp = |(listener, by_tls)| tokio::net::TcpListener::from_std(listener).map(|it| Door::Tcp(it, by_tls));
+    let unix = unix.map(|listener| tokio::net::UnixListener::from_std(listener).map(Door::Unix));
+    let doors: Vec<Door> = clients.into_iter().map(tcp).chain(unix).collect::<Result<_, _>>().map_err(Error::Thread)?;
     let peers = tokio::net::TcpListener::from_std(peers).map_err(Error::Thread)?;
     tokio::task::spawn_local(listen::accept(peers, Arc::clone(node)));
     tokio::task::spawn_local(dial::keep_links(wanted, Arc::clone(node), peer_address));
@@ -61,16 +71,15 @@ pub(crate) async fn start_network(node: &Arc<Node>, network: Network) -> Result<
     tokio::task::spawn_local(async move {
         wait_for_contact(&node).await;
         wait_for_decisions(&node).await;
-        if let Some(listener) = secret {
-            match tokio::net::TcpListener::from_std(listener) {
-                Ok(listener) => {
-                    let accepts = accept_until_drained(listener, true, Arc::clone(&node));
-                    drop(tokio::task::spawn_local(accepts));
-                }
-                Err(why) => tracing::error!("cannot accept TLS clients: {why}"),
-            }
+        let (files, wanted) = (file_limit::for_clients(), node.config.max_clients.get());
+        if files < wanted {
+            tracing::warn!(
+                "accepting at most {files} clients, not {wanted} (maxclients): allow more open files (ulimit -n, LimitNOFILE=)"
+            );
         }
-        accept_until_drained(clients, false, node).await;
+        for door in doors {
+            tokio::task::spawn_local(accept_until_drained(door, Arc::clone(&node)));
+        }
     });
     Ok(())
 }
@@ -103,12 +112,17 @@ async fn join(place: &Place, node: &Node, own: SocketAddr) -> Result<(), Error> 
 }
 
 /// Accepts clients until shutdown, then closes the port.
-async fn accept_until_drained(listener: tokio::net::TcpListener, by_tls: bool, node: Arc<Node>) {
+async fn accept_until_drained(door: Door, node: Arc<Node>) {
     let _door = Drain::door(&node); // longer than the listener
     tokio::select! {
-        () = accept(listener, by_tls, Arc::clone(&node)) => {}
+        () = accept(&door, Arc::clone(&node)) => {}
         () = node.drain.reached(Stage::Closing) => {}
     }
+    if let (Door::Unix(_), Some(path)) = (&door, &node.options.unixsocket) {
+        // The next start replaces a file that is left.
+        let _ = std::fs::remove_file(path);
+    }
+    drop(door);
 }
 
 /// Sends an error to a refused client, best effort, and closes the connection.
@@ -127,40 +141,48 @@ async fn turn_away(mut stream: TcpStream, why: &[u8], lingering: Arc<Semaphore>)
 }
 
 /// Assigns connections to the workers round-robin.
-async fn accept(listener: tokio::net::TcpListener, by_tls: bool, node: Arc<Node>) {
-    let (mut next, lingering) = (0, Arc::new(Semaphore::new(MAX_LINGERING)));
-    let (files, wanted) = (file_limit::for_clients(), node.config.max_clients.get());
-    if files < wanted && !by_tls {
-        tracing::warn!(
-            "accepting at most {files} clients, not {wanted} (maxclients): allow more open files (ulimit -n, LimitNOFILE=)"
-        );
-    }
-    loop {
-        match listener.accept().await {
-            Ok((stream, from)) if node.is_closed_to(from.ip()) => {
-                tracing::warn!("a client at {from} was refused: no password is set, and --unprotected was not given");
-                drop(tokio::task::spawn_local(turn_away(stream, DENIED, Arc::clone(&lingering))));
-            }
-            Ok((stream, from)) => match node.clients.seat(node.config.max_clients.get().min(files)) {
-                Some(seat) => match stream.into_std() {
-                    // Convert it so that it can move to the runtime of the worker that serves it.
-                    Ok(stream) => {
-                        let tls = by_tls.then(|| node.certificates.for_clients()).flatten();
-                        node.tell(next, ToWorker::Accept(stream, tls, seat));
-                    }
-                    Err(why) => tracing::warn!("cannot hand a connection to a worker: {why}"),
-                },
-                None => {
-                    tracing::warn!("a client at {from} was refused: too many clients are connected (maxclients)");
-                    node.stats.refuse_client();
-                    drop(tokio::task::spawn_local(turn_away(stream, FULL, Arc::clone(&lingering))));
+async fn accept(door: &Door, node: Arc<Node>) {
+    let (lingering, files) = (Arc::new(Semaphore::new(MAX_LINGERING)), file_limit::for_clients());
+    let seat = |from: &dyn std::fmt::Display| {
+        let seat = node.clients.seat(node.config.max_clients.get().min(files));
+        if seat.is_none() {
+            tracing::warn!("a client at {from} was refused: too many clients are connected (maxclients)");
+            node.stats.refuse_client();
+        }
+        seat
+    };
+    let refuse = |stream, why| {
+        tokio::task::spawn_local(turn_away(stream, why, Arc::clone(&lingering)));
+        Ok(None)
+    };
+    for worker in (0..node.workers()).cycle() {
+        // A stream is converted so that it can move to the runtime of the worker that serves it.
+        let accepted = match door {
+            Door::Tcp(listener, by_tls) => listener.accept().await.and_then(|(stream, from)| {
+                if node.is_closed_to(from.ip()) {
+                    tracing::warn!(
+                        "a client at {from} was refused: no password is set, and --unprotected was not given"
+                    );
+                    return refuse(stream, DENIED);
                 }
-            },
+                let Some(seat) = seat(&from) else { return refuse(stream, FULL) };
+                let tls = by_tls.then(|| node.certificates.for_clients()).flatten();
+                Ok(Some(ToWorker::Accept(stream.into_std()?, tls, seat)))
+            }),
+            Door::Unix(listener) => listener.accept().await.and_then(|(stream, _)| {
+                let mut stream = stream.into_std()?;
+                match seat(&"the Unix socket") {
+                    Some(seat) => Ok(Some(ToWorker::AcceptUnix(stream, seat))),
+                    None => stream.write(FULL).map(|_| None),
+                }
+            }),
+        };
+        match accepted {
+            Ok(message) => message.into_iter().for_each(|message| node.tell(worker, message)),
             Err(why) => {
                 tracing::warn!("a connection could not be accepted: {why}");
                 tokio::time::sleep(Duration::from_millis(50)).await;
             }
         }
-        next = (next + 1) % node.workers();
     }
 }

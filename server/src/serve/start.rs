@@ -9,7 +9,7 @@ use replica::{
     Actor, Cluster, ClusterId, Decisions, Incarnation, Member, Members, NoProcedures, PartitionSet, Procedures,
     ReadBudget,
 };
-use socket2::{Domain, SockRef, Socket, Type};
+use socket2::SockRef;
 use tokio::runtime::Builder;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use tokio::task::LocalSet;
@@ -37,16 +37,20 @@ use crate::keyspace::stream::progress::Searches;
 use crate::keyspace::token::{self, Seals};
 use crate::net::address::Place;
 use crate::net::tls::Certificates;
+use crate::node::cross_slot::CrossSlotUse;
 use crate::node::drain::Drain;
 use crate::node::holdings::Holdings;
 use crate::node::mailbox::ToWorker;
+use crate::node::memory::Memory;
 use crate::node::tasks::Tasks;
 use crate::node::{Node, Running};
 use crate::peer::Peers;
 use crate::runtime::connection;
+use crate::runtime::worker::shards::Shards;
 use crate::runtime::worker::{self, event_loop};
 use crate::serve::network::{Network, start_network};
 use crate::serve::recovery;
+use crate::serve::sockets::{LISTEN_BACKLOG, bind, bind_only, bind_unix, listen};
 use crate::serve::tasks;
 use crate::storage::compaction::LiveBytes;
 use crate::storage::disk::{self, Disk, Durability};
@@ -57,10 +61,6 @@ use crate::telemetry::latency::Latencies;
 use crate::telemetry::slow_log::SlowLog;
 use crate::telemetry::stats::Stats;
 
-/// The distance of the peer port from the client port.
-const PEER_PORT_OFFSET: u16 = 10_000;
-/// The listen backlog of each port. The system has its own limit.
-const LISTEN_BACKLOG: i32 = 1_024;
 /// A node warns at start-up if its disk has less free space.
 const LITTLE_ROOM_BYTES: u64 = 512 * 1024 * 1024;
 
@@ -90,6 +90,7 @@ impl Node {
     /// # Errors
     /// As [`Node::start`].
     pub fn start_with(options: ServeOptions, application: Arc<dyn Procedures>) -> Result<Running, Error> {
+        let options = options.resolved()?;
         let name = options.name.as_deref().map(check_label).transpose();
         let name = name.map_err(|why| Error::Setting("--name".to_owned(), why))?;
         let acl = Acl::new(&options)?;
@@ -99,6 +100,15 @@ impl Node {
         let certificates = Certificates::new(&options.tls)?;
         let secret = options.tls.tls_listen.map(bind).transpose()?;
         let secret_pages = options.tls.https.map(bind).transpose()?;
+        let tls_port = secret.as_ref().filter(|_| options.tls_port.is_some()).map(|listener| (listener, true));
+        let plain_port = options.has_plain_port().then_some((&clients, false));
+        let mut doors = Vec::new();
+        for (first, by_tls) in plain_port.into_iter().chain(tls_port) {
+            let port = first.local_addr().map_err(|why| Error::Listen(options.listen, why))?.port();
+            for host in options.further_hosts() {
+                doors.push((bind_only(SocketAddr::new(host, port))?, by_tls));
+            }
+        }
         let listen = options.listen;
         let address = |listener: &TcpListener| listener.local_addr().map_err(|why| Error::Listen(listen, why));
         let client_address = address(&clients)?;
@@ -107,7 +117,12 @@ impl Node {
         let workers = usize::from(options.workers.unwrap_or_else(default_workers));
         let (inboxes, outlets): (Vec<_>, Vec<_>) = (0..workers).map(|_| unbounded_channel()).unzip();
         let Opened { identity, members, decisions, disk, has_keys, node_file, is_refilled } = open(&options, &inboxes)?;
-        for door in [&clients, &peers].into_iter().chain(&pages).chain(&secret).chain(&secret_pages) {
+        let tls_address = secret.as_ref().map(address).transpose()?;
+        doors.extend(
+            options.has_plain_port().then_some((clients, false)).into_iter().chain(secret.map(|it| (it, true))),
+        );
+        let unix = options.unixsocket.as_deref().map(|path| bind_unix(path, options.unixsocketperm)).transpose()?;
+        for door in doors.iter().map(|(door, _)| door).chain([&peers]).chain(&pages).chain(&secret_pages) {
             let at = address(door)?;
             SockRef::from(door).listen(LISTEN_BACKLOG).map_err(|why| Error::Listen(at, why))?;
         }
@@ -119,7 +134,12 @@ impl Node {
             );
         }
 
-        let name = name.unwrap_or_else(|| peer_address.to_string());
+        let before = members.as_ref().and_then(|members| members.nodes.get(&identity.node));
+        let given_before = before.filter(|own| own.name != own.peer_address.to_string()).map(|own| own.name.clone());
+        let name = name.or(given_before).unwrap_or_else(|| peer_address.to_string());
+        if members.is_none() {
+            warn_of_redis_files(&options);
+        }
         let members = if options.alone {
             members.map(|kept| kept.alone(identity.node, ClusterId(Some(Uuid::new_v4()))))
         } else {
@@ -145,6 +165,7 @@ impl Node {
             Member { version, lost, ..Member::starting(name, peer_address, advertised, identity.incarnation, filled) };
         // A joining node discards the metadata that it had while alone.
         let members = members.map(|kept| if joins_afresh { Members::new(kept.replicas, kept.nodes) } else { kept });
+        let brings_slot_buckets = slots::BucketSlot::all(&decisions).next().is_some();
         let mut decisions = if joins_afresh { Decisions::default() } else { decisions };
         let had_one_slot = node_file.as_ref().is_some_and(NodeFile::has_one_slot);
         let has_one_slot = had_one_slot && !joins_afresh;
@@ -183,6 +204,7 @@ impl Node {
             slots: Slots::new(has_one_slot),
             joins_afresh,
             brings_in_one_slot: (joins_afresh && has_keys).then_some(had_one_slot),
+            brings_slot_buckets,
             holdings: Holdings::default(),
             clients: Clients::default(),
             pause: Pause::default(),
@@ -199,7 +221,7 @@ impl Node {
             tracking: Tracking::default(),
             started: Instant::now(),
             http_address: pages.as_ref().map(address).transpose()?,
-            tls_address: secret.as_ref().map(address).transpose()?,
+            tls_address,
             https_address: secret_pages.as_ref().map(address).transpose()?,
             next_client: AtomicU64::new(1),
             stats: Stats::default(),
@@ -207,6 +229,9 @@ impl Node {
             incarnation: AtomicU32::new(identity.incarnation.0),
             view: RwLock::new(Arc::clone(cluster.view())),
             has_orphans: AtomicBool::new(false),
+            is_standalone: AtomicBool::new(false),
+            cross_slot: CrossSlotUse::default(),
+            memory: Memory::new(workers),
             cluster: Mutex::new(cluster),
             busy: (0..workers).map(|_| AtomicBool::new(false)).collect(),
             scrubs: Scrubs::new(workers),
@@ -217,6 +242,8 @@ impl Node {
             node_file,
             _lock: lock,
         });
+        node.fit_use_table();
+        node.config.ignore(node.options.ignored.iter().cloned());
         node.with_cluster(|cluster, _, out| cluster.start(out));
         // The initial state is not a change, so nothing else would write it.
         node.keep_members();
@@ -225,42 +252,26 @@ impl Node {
         let plain_pages = pages.map(|listener| Listener { listener, by_tls: false });
         let secret_pages = secret_pages.map(|listener| Listener { listener, by_tls: true });
         let opens = http::start(&node, plain_pages.into_iter().chain(secret_pages).collect())?;
-        start_threads(&node, outlets, Network { clients, secret, peers, wanted, peer_address, moved_from })?;
+        start_threads(&node, outlets, Network { clients: doors, unix, peers, wanted, peer_address, moved_from })?;
         // There is no receiver if HTTP is off.
         let _ = opens.send(());
         Ok(Running { node, client_address })
     }
 }
 
+/// Warns a new node's operator of Redis data that they may expect it to load.
+fn warn_of_redis_files(options: &ServeOptions) {
+    let name = options.ignored.iter().rfind(|(name, _)| name == "dbfilename").map_or("dump.rdb", |(_, name)| name);
+    for path in [name, "appendonlydir", "appendonly.aof"].map(|name| options.data.join(name)) {
+        if path.exists() {
+            tracing::warn!("{0} is not loaded: `dotted import {0}` copies its keys to this node", path.display());
+        }
+    }
+}
+
 fn default_workers() -> u16 {
     let cores = std::thread::available_parallelism().map_or(1, usize::from);
     u16::try_from(cores / 2).unwrap_or(1).max(1)
-}
-
-/// Binds a port without listening, so that clients try other nodes instead of waiting while the records are opened. A
-/// port that is being served fails here; of two nodes that start at once, one fails when it starts to listen.
-fn bind(address: SocketAddr) -> Result<TcpListener, Error> {
-    let bound = || {
-        let socket = Socket::new(Domain::for_address(address), Type::STREAM, None)?;
-        socket.set_reuse_address(true)?;
-        socket.set_nonblocking(true)?;
-        socket.bind(&address.into())?;
-        Ok(socket.into())
-    };
-    bound().map_err(|why| Error::Listen(address, why))
-}
-
-fn listen(options: &ServeOptions) -> Result<(TcpListener, TcpListener), Error> {
-    let clients = bind(options.listen)?;
-    let peer = match (options.peer_listen, options.listen.port()) {
-        (Some(address), _) => address,
-        (None, 0) => options.listen,
-        (None, port) => {
-            let port = port.checked_add(PEER_PORT_OFFSET).ok_or(Error::PeerPort(port))?;
-            SocketAddr::new(options.listen.ip(), port)
-        }
-    };
-    Ok((clients, bind(peer)?))
 }
 
 struct Opened {
@@ -296,8 +307,9 @@ fn start_threads(node: &Arc<Node>, outlets: Vec<UnboundedReceiver<ToWorker>>, ne
     let (started, starts) = mpsc::channel();
     let mut network = Some(network);
     let workers = outlets.len();
+    let shards = Shards::new(workers);
     for (index, outlet) in outlets.into_iter().enumerate() {
-        let (node, started, network) = (Arc::clone(node), started.clone(), network.take());
+        let (node, shards, started, network) = (Arc::clone(node), shards.clone(), started.clone(), network.take());
         let thread = std::thread::Builder::new().name(format!("worker-{index}"));
         let body = move || {
             let _abort_on_panic = worker::AbortOnPanic;
@@ -312,8 +324,9 @@ fn start_threads(node: &Arc<Node>, outlets: Vec<UnboundedReceiver<ToWorker>>, ne
                     return drop(started.send(Err(error)));
                 }
                 let ready = started.clone();
-                let running =
-                    event_loop::run(index, node, outlet, connection::accept, move || drop(ready.send(Ok(()))));
+                let running = event_loop::run(index, (node, shards), outlet, connection::accept_any, move || {
+                    drop(ready.send(Ok(())))
+                });
                 if let Err(error) = running.await {
                     drop(started.send(Err(error)));
                 }

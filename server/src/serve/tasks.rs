@@ -1,6 +1,7 @@
 //! The node's background tasks. Each waits for its next round and then runs it; `DOT.STATUS` shows their state.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use async_trait::async_trait;
@@ -8,10 +9,11 @@ use replica::{HEARTBEAT_MS, PartitionId, Presence, Settings};
 use tokio::runtime::Builder;
 use tokio::time::{Instant, Interval, MissedTickBehavior, interval, sleep, sleep_until};
 
+use crate::config::EvictionPolicy;
 use crate::error::Error;
 use crate::net::tls::certificates::{DAY, warning};
 use crate::node::Node;
-use crate::serve::recovery;
+use crate::serve::{eviction, recovery};
 use crate::storage::compaction::{Policy, Usage};
 use crate::storage::engine::EngineError;
 
@@ -46,6 +48,7 @@ pub(super) fn start_on_worker(node: &Arc<Node>) {
     let mut tasks: Vec<Box<dyn Task>> = vec![
         Box::new(Heartbeat(every(Duration::from_millis(HEARTBEAT_MS)))),
         Box::new(Announce { next: Instant::now() }),
+        Box::new(Eviction),
     ];
     if node.certificates.has_files() {
         tasks.push(Box::new(Certificates { checks: every(Certificates::CHECK_TIME), warned: None }));
@@ -143,6 +146,37 @@ impl Task for Announce {
             }
         });
         Ok(())
+    }
+}
+
+/// Evicts keys while the node is over `maxmemory` or `maxdisk`.
+struct Eviction;
+
+impl Eviction {
+    /// The pause after a round that found nothing to evict.
+    const RETRY_TIME: Duration = Duration::from_millis(250);
+}
+
+#[async_trait]
+impl Task for Eviction {
+    fn name(&self) -> &'static str {
+        "eviction"
+    }
+
+    async fn wait(&mut self, node: &Node) {
+        if node.memory.is_stuck.load(Ordering::Relaxed) {
+            sleep(Self::RETRY_TIME).await;
+        }
+        while !node.is_over_limit() || node.config.eviction() == EvictionPolicy::Noeviction {
+            node.memory.is_stuck.store(false, Ordering::Relaxed);
+            node.memory.has_room.notify_waiters();
+            node.memory.is_needed.notified().await;
+        }
+    }
+
+    async fn run(&mut self, node: &Arc<Node>) -> Result<(), String> {
+        let has_room = eviction::make_room(node).await;
+        has_room.then_some(()).ok_or("the node is over its limit, and no key can be evicted".to_owned())
     }
 }
 

@@ -64,9 +64,22 @@ struct Frozen {
 }
 
 enum Job {
-    Batch { worker: usize, seq: BatchSeq, frame: Frame },
-    Checkpoint { worker: usize, frozen: Arc<Frozen> },
-    Record { key: Vec<u8>, value: Vec<u8>, done: Option<Sender<()>> },
+    Batch {
+        worker: usize,
+        seq: BatchSeq,
+        frame: Frame,
+    },
+    /// The batches of several workers, which are written atomically.
+    Joint(Vec<(usize, BatchSeq, Frame)>),
+    Checkpoint {
+        worker: usize,
+        frozen: Arc<Frozen>,
+    },
+    Record {
+        key: Vec<u8>,
+        value: Vec<u8>,
+        done: Option<Sender<()>>,
+    },
 }
 
 /// A handle to a node's records and to the thread that writes them.

@@ -6,6 +6,8 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use replica::HedgeCount;
 
+use crate::telemetry::calls::Calls;
+
 /// The maximum number of distinct error codes, as in Redis. Scripts can invent their own.
 const ERROR_CODES: usize = 128;
 /// The maximum length of a code.
@@ -31,6 +33,8 @@ pub struct Stats {
     refused_clients: AtomicU64,
     evicted_clients: AtomicU64,
     ended_keys: AtomicU64,
+    evicted_keys: AtomicU64,
+    pub(crate) calls: Calls,
     hedgeable_reads: AtomicU64,
     hedged_reads: AtomicU64,
 }
@@ -125,6 +129,17 @@ impl Stats {
         self.ended_keys.load(Ordering::Relaxed)
     }
 
+    /// Counts a key that this node evicted.
+    pub(crate) fn evict_key(&self) {
+        self.evicted_keys.fetch_add(1, Ordering::Relaxed);
+    }
+
+    /// Returns the number of keys that this node evicted.
+    #[must_use]
+    pub fn evicted_keys(&self) -> u64 {
+        self.evicted_keys.load(Ordering::Relaxed)
+    }
+
     /// Updates the command rate. Call once a second.
     pub(crate) fn note_second(&self) {
         let now = self.commands();
@@ -164,11 +179,14 @@ impl Stats {
             refused_clients,
             evicted_clients,
             ended_keys,
+            evicted_keys,
+            calls,
             hedgeable_reads,
             hedged_reads,
         } = self;
         self.counted_errors().clear();
-        let commands_and_reads = [hits, misses, commands, before, per_second];
+        calls.reset();
+        let commands_and_reads = [hits, misses, commands, before, per_second, evicted_keys];
         let rest =
             [taken_bytes, given_bytes, refused_clients, evicted_clients, ended_keys, hedgeable_reads, hedged_reads];
         commands_and_reads.into_iter().chain(rest).for_each(|number| number.store(0, Ordering::Relaxed));

@@ -1,8 +1,9 @@
 //! `dotted backup` and `dotted restore`: saves keys as a file of commands that recreate them.
 //!
 //! A backup is a sequence of RESP commands, which `redis-cli --pipe` accepts. It ends with a trailer that any server
-//! can execute: `ECHO "dotted-backup <version> <keys> <CRC32 of all preceding bytes, hexadecimal>"`. The version is 4
-//! if the file has a `DOT.IMPORT`, else 3 if it has functions or buckets, else 2 if it has consumer groups, else 1.
+//! can execute: `ECHO "dotted-backup <version> <keys> <CRC32 of all preceding bytes, hexadecimal>"`. The version is 5
+//! if the file has a `SELECT`, the state of a stream or the TTL of a field, else 4 if it has a `DOT.IMPORT`, else 3 if it
+//! has functions or buckets, else 2 if it has consumer groups, else 1.
 //!
 //! Restored writes get new dots from the target cluster, so no dot of the old cluster is reused.
 
@@ -16,9 +17,9 @@ use redis_protocol::resp2::decode::decode;
 
 use crate::error::Error;
 use crate::os::files;
-use crate::tools::client::{Client, ServerOptions, Words, bytes, encode, items, number, words};
-use crate::tools::copy::{KEYS_DONE, Outcome, Present, SEND_BYTES, Sink, ToServer, copy, key_of};
-use crate::tools::import::note_other_sources;
+use crate::tools::client::{Client, ServerOptions, Words, bytes, encode, items, number, select, words};
+use crate::tools::copy::{KEYS_DONE, Outcome, Present, SEND_BYTES, Selection, Sink, ToServer, copy, key_of};
+use crate::tools::import::note_other_masters;
 use crate::tools::progress::bar;
 
 const MARK: &str = "dotted-backup";
@@ -64,17 +65,24 @@ pub fn backup(options: &BackupOptions) -> Result<(), Error> {
     let partial = options.file.with_added_extension("partial");
     let failed = |why| Error::File(partial.clone(), why);
     let file = files::create_private(&partial).map_err(failed)?;
-    let to = ToFile { out: BufWriter::new(file), path: partial.clone(), sum: crc32fast::Hasher::new(), version: 1 };
+    let to = ToFile {
+        out: BufWriter::new(file),
+        path: partial.clone(),
+        sum: crc32fast::Hasher::new(),
+        version: 1,
+        database: 0,
+    };
     // A partial backup is useless, and may be what filled the disk.
     let mut outcome = write_all(&mut from, options, to).inspect_err(|_| drop(std::fs::remove_file(&partial)))?;
     files::rename_durably(&partial, &options.file).map_err(|why| Error::File(options.file.clone(), why))?;
     outcome.tell("saved");
-    note_other_sources(&mut from, &options.from.node, false, &mut outcome.losses);
+    note_other_masters(&mut from, &mut outcome.losses);
     outcome.losses.report(options.accept_losses)
 }
 
 fn write_all(from: &mut Client, options: &BackupOptions, mut to: ToFile) -> Result<Outcome, Error> {
-    let outcome = copy(from, options.matching.as_deref(), &mut to)?;
+    let selection = Selection { only: options.from.node.database, matching: options.matching.as_deref() };
+    let outcome = copy(from, selection, &mut to)?;
     let mark = format!("{MARK} {} {} {:08x}", to.version, outcome.copied, to.sum.clone().finalize());
     to.put(words([&b"ECHO"[..], mark.as_bytes()]))?;
     let synced = to.out.flush().and_then(|()| to.out.get_ref().sync_all());
@@ -87,9 +95,21 @@ fn write_all(from: &mut Client, options: &BackupOptions, mut to: ToFile) -> Resu
 /// [`Error::NotABackup`], before anything is sent, if the file is damaged or truncated. [`Error::NotEmpty`] if the
 /// server has keys. [`Error::NotAllTaken`], after all other keys are restored, if some were rejected.
 pub fn restore(options: &RestoreOptions) -> Result<(), Error> {
-    let keys = read_backup(&options.file, &mut |_| Ok(()))?;
-    let mut client = options.to.connect()?;
-    let there = number(&client.call(&words([&b"DBSIZE"[..]]))?);
+    let mut databases = Vec::new();
+    let keys = read_backup(&options.file, &mut |command| {
+        databases.extend(selected(&command));
+        Ok(())
+    })?;
+    let first = options.to.node.database.unwrap_or(0);
+    if first > 0 && !databases.is_empty() {
+        let why = "the backup has several databases: give an address without a database".to_owned();
+        return Err(Error::Setting(options.to.node.to_string(), why));
+    }
+    let (mut client, mut there) = (options.to.connect()?, 0);
+    for database in databases.into_iter().chain([first]) {
+        client.select(database)?;
+        there += number(&client.call(&words([&b"DBSIZE"[..]]))?);
+    }
     if there > 0 && !options.replace {
         return Err(Error::NotEmpty { address: options.to.node.to_string(), keys: there.unsigned_abs() });
     }
@@ -100,6 +120,10 @@ pub fn restore(options: &RestoreOptions) -> Result<(), Error> {
         if [&b"FUNCTION"[..], b"DOT.BUCKET"].contains(&command[0].as_slice()) {
             return to.decide(command);
         }
+        if let Some(database) = selected(&command) {
+            last = None;
+            return to.client()?.select(database);
+        }
         if last.as_deref() != Some(key_of(&command)) {
             last = Some(key_of(&command).to_vec());
             to.begin(&[key_of(&command)])?;
@@ -109,6 +133,12 @@ pub fn restore(options: &RestoreOptions) -> Result<(), Error> {
     })?;
     bar.finish_and_clear();
     to.finish(&mut Outcome { copied: keys, ..Outcome::default() }, "restored")
+}
+
+/// Returns the database that a command selects.
+fn selected(command: &Words) -> Option<u32> {
+    let [name, number] = &command[..] else { return None };
+    std::str::from_utf8(number).ok()?.parse().ok().filter(|_| name == b"SELECT")
 }
 
 /// Visits the commands of a backup and returns its number of keys.
@@ -131,7 +161,7 @@ fn read_backup(path: &Path, visit: &mut dyn FnMut(Words) -> Result<(), Error>) -
             if is_mark {
                 let said = String::from_utf8_lossy(&command[1]).into_owned();
                 let mut rest = said.strip_prefix(MARK).unwrap_or_default().split_whitespace();
-                let version = rest.next().filter(|version| ["1", "2", "3", "4"].contains(version));
+                let version = rest.next().filter(|version| ["1", "2", "3", "4", "5"].contains(version));
                 let version = version.ok_or_else(|| not_one("its trailer has an unsupported version"))?;
                 let keys = rest.next().and_then(|keys| keys.parse().ok()).unwrap_or(0);
                 if said != format!("{MARK} {version} {keys} {:08x}", sum.finalize()) {
@@ -144,7 +174,7 @@ fn read_backup(path: &Path, visit: &mut dyn FnMut(Words) -> Result<(), Error>) -
                     Err(not_one("it has data after its trailer"))
                 };
             }
-            if command.len() < 3 {
+            if command.len() < 3 && selected(&command).is_none() {
                 return Err(not_one("it has a command with too few arguments"));
             }
             sum.update(whole);
@@ -162,11 +192,19 @@ struct ToFile {
     path: PathBuf,
     sum: crc32fast::Hasher,
     version: u8,
+    database: u32,
 }
 
 impl Sink for ToFile {
     fn begin(&mut self, keys: &[&[u8]]) -> Result<Vec<bool>, Error> {
         Ok(vec![true; keys.len()])
+    }
+
+    fn select(&mut self, database: u32) -> Result<bool, Error> {
+        if std::mem::replace(&mut self.database, database) != database {
+            self.put(select(database))?;
+        }
+        Ok(true)
     }
 
     fn decide(&mut self, command: Words) -> Result<(), Error> {
@@ -176,6 +214,7 @@ impl Sink for ToFile {
 
     fn put(&mut self, command: Words) -> Result<(), Error> {
         self.version = self.version.max(match command[0].as_slice() {
+            b"SELECT" | b"XSETID" | b"HPEXPIREAT" => 5,
             b"DOT.IMPORT" => 4,
             b"XGROUP" => 2,
             _ => 1,

@@ -29,6 +29,10 @@ pub(super) fn words<'w>(words: impl IntoIterator<Item = &'w [u8]>) -> Words {
     words.into_iter().map(<[u8]>::to_vec).collect()
 }
 
+pub(super) fn select(database: u32) -> Words {
+    words([&b"SELECT"[..], database.to_string().as_bytes()])
+}
+
 /// Encodes a command as RESP, for the wire or a backup.
 pub(super) fn encode(command: &Words, out: &mut Vec<u8>) {
     // Writing into memory does not fail.
@@ -57,8 +61,8 @@ pub struct Address {
     user: Option<String>,
     /// The password to authenticate with.
     pub password: Option<String>,
-    /// The Redis database number. Dotted has only database 0.
-    pub(super) database: u32,
+    /// The database, if the address names one.
+    pub(super) database: Option<u32>,
     /// The TLS settings, or `None` for plain TCP.
     trust: Option<Trust>,
 }
@@ -73,8 +77,8 @@ impl FromStr for Address {
         };
         let (rest, database) = rest.split_once('/').unwrap_or((rest, ""));
         let database = match database {
-            "" => 0,
-            number => number.parse().map_err(|_| format!("{number} is not a database number"))?,
+            "" => None,
+            number => Some(number.parse().map_err(|_| format!("{number} is not a database number"))?),
         };
         let (login, place) = rest.rsplit_once('@').map_or((None, rest), |(login, place)| (Some(login), place));
         let decoded = |part: &str| percent_encoding::percent_decode_str(part).decode_utf8_lossy().into_owned();
@@ -193,13 +197,15 @@ impl ServerOptions {
 }
 
 /// A plain or TLS stream.
-trait Stream: Read + Write {}
+pub(super) trait Stream: Read + Write + Send {}
 
-impl<T: Read + Write> Stream for T {}
+impl<T: Read + Write + Send> Stream for T {}
 
 /// A connection.
 pub(super) struct Client {
     stream: Box<dyn Stream>,
+    socket: TcpStream,
+    database: u32,
     unread: Vec<u8>,
     address: String,
     /// Whether to retry after transient errors. Only safe for idempotent commands.
@@ -235,6 +241,7 @@ impl Client {
         stream.set_read_timeout(Some(patience)).map_err(failed)?;
         stream.set_write_timeout(Some(patience)).map_err(failed)?;
         stream.set_nodelay(true).map_err(failed)?;
+        let socket = stream.try_clone().map_err(failed)?;
         let stream: Box<dyn Stream> = match address.tls()? {
             Some((config, name)) => {
                 let tls = ClientConnection::new(config, name).map_err(std::io::Error::other).map_err(failed)?;
@@ -242,14 +249,36 @@ impl Client {
             }
             None => Box::new(stream),
         };
-        let mut client = Self { stream, unread: Vec::new(), address: address.to_string(), retries_transient: false };
+        let mut client = Self {
+            stream,
+            socket,
+            database: 0,
+            unread: Vec::new(),
+            address: address.to_string(),
+            retries_transient: false,
+        };
         if let Some(login) = address.login() {
             client.call(&login)?;
         }
-        if address.database > 0 {
-            client.call(&words([&b"SELECT"[..], address.database.to_string().as_bytes()]))?;
-        }
+        client.select(address.database.unwrap_or(0))?;
         Ok(client)
+    }
+
+    /// Selects a database, unless it is selected.
+    pub(super) fn select(&mut self, database: u32) -> Result<(), Error> {
+        if database != self.database {
+            self.call(&select(database))?;
+            self.database = database;
+        }
+        Ok(())
+    }
+
+    /// Sends a command whose reply is not RESP, and gives up the stream. Reads on it time out after `patience`.
+    pub(super) fn into_stream(mut self, command: &Words, patience: Duration) -> Result<Box<dyn Stream>, Error> {
+        let mut bytes = Vec::new();
+        encode(command, &mut bytes);
+        let sent = self.stream.write_all(&bytes).and_then(|()| self.socket.set_read_timeout(Some(patience)));
+        sent.map_err(|why| self.unreachable(why)).map(|()| self.stream)
     }
 
     fn unreachable(&self, why: std::io::Error) -> Error {

@@ -4,19 +4,23 @@
 //! The server keeps serving meanwhile, so a copy is not a snapshot: a write made during it may be included or not.
 
 mod cells;
+mod dumps;
 mod groups;
 mod losses;
 mod server;
+mod snapshot;
 mod source;
 
 use std::io::Write as _;
 
+pub(super) use dumps::put_dump;
 pub(super) use losses::Losses;
 pub(super) use server::{Present, ToServer};
+pub(super) use snapshot::copy_snapshot;
 use source::Source;
 
 use crate::error::Error;
-use crate::tools::client::{Client, Words, bytes, items, number, words};
+use crate::tools::client::{Client, Words, bytes, items, number, text, words};
 use crate::tools::progress::bar;
 
 /// The number of keys read per batch.
@@ -32,7 +36,7 @@ const UNFINISHED: &[u8] = b"dotted-import:unfinished";
 /// The maximum displayed length of a key.
 const SHOWN_CHARACTERS: usize = 64;
 
-fn shown(key: &[u8]) -> String {
+pub(super) fn shown(key: &[u8]) -> String {
     String::from_utf8_lossy(key).chars().take(SHOWN_CHARACTERS).collect()
 }
 
@@ -48,6 +52,7 @@ pub(super) fn key_of(command: &Words) -> &[u8] {
 pub(super) struct Outcome {
     pub(super) copied: u64,
     pub(super) skipped_existing: u64,
+    pub(super) overwritten: u64,
     pub(super) losses: Losses,
 }
 
@@ -57,6 +62,9 @@ impl Outcome {
         if self.skipped_existing > 0 {
             said +=
                 &format!("; {} already existed and were skipped (--replace overwrites them)", self.skipped_existing);
+        }
+        if self.overwritten > 0 {
+            said += &format!("; {} existing keys were overwritten", self.overwritten);
         }
         // Standard output may be closed.
         let _ = writeln!(std::io::stdout(), "{said}");
@@ -69,6 +77,9 @@ pub(super) trait Sink {
     fn begin(&mut self, keys: &[&[u8]]) -> Result<Vec<bool>, Error>;
 
     fn put(&mut self, command: Words) -> Result<(), Error>;
+
+    /// Makes the keys that follow go to this database. Returns whether the destination has it.
+    fn select(&mut self, database: u32) -> Result<bool, Error>;
 
     /// Writes a command that has no key: a function library, or the settings of a bucket.
     fn decide(&mut self, command: Words) -> Result<(), Error>;
@@ -84,11 +95,66 @@ pub(super) trait Sink {
     }
 }
 
-pub(super) fn copy(from: &mut Client, matching: Option<&str>, to: &mut dyn Sink) -> Result<Outcome, Error> {
-    let keys = number(&from.call(&words([&b"DBSIZE"[..]]))?);
-    let bar = bar(keys.unsigned_abs(), KEYS_DONE);
-    let (mut outcome, mut cursor) = (Outcome::default(), b"0".to_vec());
-    let mut source = Source::new(from, matching, &mut outcome.losses)?;
+/// The keys that a copy takes.
+#[derive(Clone, Copy)]
+pub(super) struct Selection<'s> {
+    /// The one database to copy, into the one that the destination has selected. With `None`, each goes to its own number.
+    pub(super) only: Option<u32>,
+    pub(super) matching: Option<&'s str>,
+}
+
+impl Selection<'_> {
+    /// Prepares the destination for the keys of a database, and returns whether to copy them. If not, that is a loss.
+    pub(super) fn enter(&self, database: u32, to: &mut dyn Sink, losses: &mut Losses) -> Result<bool, Error> {
+        let is_copied = self.only.map_or_else(|| to.select(database), |only| Ok(only == database))?;
+        if !is_copied {
+            let why = if self.only.is_some() { "another was named" } else { "the target does not have it" };
+            losses.add(
+                "other databases have keys as well, which were not copied",
+                format!("database {database} ({why})"),
+            );
+        }
+        Ok(is_copied)
+    }
+
+    pub(super) fn matches(&self, key: &[u8]) -> bool {
+        self.matching.is_none_or(|pattern| crate::glob::matches(pattern.as_bytes(), key))
+    }
+}
+
+/// Returns the databases of a server that have keys.
+fn databases(from: &mut Client) -> Result<Vec<u32>, Error> {
+    let keyspace = text(&from.call(&words([&b"INFO"[..], b"keyspace"]))?);
+    Ok(keyspace.lines().filter_map(|line| line.strip_prefix("db")?.split_once(':')?.0.parse().ok()).collect())
+}
+
+pub(super) fn copy(from: &mut Client, selection: Selection<'_>, to: &mut dyn Sink) -> Result<Outcome, Error> {
+    let mut outcome = Outcome::default();
+    let mut source = Source::new(from, selection.matching, &mut outcome.losses)?;
+    // A bucket can be put into one slot only before it has keys.
+    if selection.matching.is_none() {
+        source.decisions(&mut outcome.losses)?.into_iter().try_for_each(|command| to.decide(command))?;
+    }
+    // `INFO` does not count the empty streams of an earlier release.
+    let all: std::collections::BTreeSet<u32> =
+        databases(source.from)?.into_iter().chain([selection.only.unwrap_or(0)]).collect();
+    for database in all {
+        if selection.enter(database, to, &mut outcome.losses)? {
+            source.select(database)?;
+            copy_database(&mut source, selection.matching, to, &mut outcome)?;
+        }
+    }
+    Ok(outcome)
+}
+
+fn copy_database(
+    source: &mut Source<'_>,
+    matching: Option<&str>,
+    to: &mut dyn Sink,
+    outcome: &mut Outcome,
+) -> Result<(), Error> {
+    let keys = number(&source.from.call(&words([&b"DBSIZE"[..]]))?);
+    let (bar, mut cursor) = (bar(keys.unsigned_abs(), KEYS_DONE), b"0".to_vec());
     loop {
         let mut scan = words([source.listing(), &cursor, b"COUNT", b"1000"]);
         scan.extend(matching.iter().flat_map(|pattern| [b"MATCH".to_vec(), pattern.as_bytes().to_vec()]));
@@ -97,7 +163,7 @@ pub(super) fn copy(from: &mut Client, matching: Option<&str>, to: &mut dyn Sink)
         cursor = bytes(next).to_vec();
         let keys: Vec<&[u8]> = items(found).iter().map(bytes).filter(|key| !to.reserves(key)).collect();
         for keys in keys.chunks(PAGE_KEYS) {
-            source.copy(keys, to, &mut outcome)?;
+            source.copy(keys, to, outcome)?;
             bar.inc(keys.len() as u64);
         }
         if cursor == b"0" {
@@ -105,8 +171,5 @@ pub(super) fn copy(from: &mut Client, matching: Option<&str>, to: &mut dyn Sink)
         }
     }
     bar.finish_and_clear();
-    if matching.is_none() {
-        source.decisions(&mut outcome.losses)?.into_iter().try_for_each(|command| to.decide(command))?;
-    }
-    Ok(outcome)
+    Ok(())
 }

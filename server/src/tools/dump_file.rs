@@ -1,5 +1,4 @@
-//! Imports Redis RDB and AOF files by loading them into a temporary redis-server, which knows every version of their
-//! formats. The original files are not changed.
+//! Imports AOF files, and RDB files of an unknown version, by loading them into a temporary redis-server. The original files are not changed.
 
 use std::fs::{File, Permissions};
 use std::io::{ErrorKind, Write as _};
@@ -49,14 +48,14 @@ impl Drop for Loaded {
 ///
 /// # Errors
 /// [`Error::File`]; [`Error::Setting`] if no server program is installed or it cannot load the files.
-pub(super) fn load(path: &Path, database: u32) -> Result<Loaded, Error> {
+pub(super) fn load(path: &Path) -> Result<Loaded, Error> {
     let failed = |why| Error::File(path.to_owned(), why);
     let refused = |why: String| Error::Setting(path.display().to_string(), why);
     let folder = tempfile::Builder::new().permissions(Permissions::from_mode(0o700)).tempdir().map_err(failed)?;
     let files = lay_out(path, folder.path()).map_err(failed)?;
     let port = TcpListener::bind("127.0.0.1:0").and_then(|free| free.local_addr()).map_err(failed)?.port();
     let password = uuid::Uuid::new_v4().simple();
-    let address = format!("redis://:{password}@127.0.0.1:{port}/{database}").parse().map_err(refused)?;
+    let address = format!("redis://:{password}@127.0.0.1:{port}").parse().map_err(refused)?;
     let start = |program| {
         let log = File::create(folder.path().join("log"))?;
         let mut command = Command::new(program);
@@ -65,7 +64,7 @@ pub(super) fn load(path: &Path, database: u32) -> Result<Loaded, Error> {
     let started =
         READERS.into_iter().map(start).find(|it| !matches!(it, Err(why) if why.kind() == ErrorKind::NotFound));
     let missing =
-        || refused("importing a file needs redis-server or valkey-server, and neither is installed".to_owned());
+        || refused("importing this file needs redis-server or valkey-server, and neither is installed".to_owned());
     let mut loaded = Loaded { address, reader: started.ok_or_else(missing)?.map_err(failed)?, keeper: None, folder };
     let mut keeper = Command::new("sh");
     keeper.args(["-c", WATCHDOG, &loaded.reader.id().to_string()]).arg(loaded.folder.path());

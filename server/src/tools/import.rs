@@ -1,5 +1,7 @@
 //! `dotted import`: copies keys from another server or from Redis files.
 
+use std::fs::File;
+use std::io::BufReader;
 use std::path::{Path, PathBuf};
 use std::str::FromStr;
 
@@ -7,20 +9,24 @@ use clap::Args;
 use redis_protocol::resp2::types::OwnedFrame;
 
 use crate::error::Error;
+use crate::keyspace::rdb::{Snapshot, Unreadable};
 use crate::tools::client::{Address, Client, ServerOptions, text, words};
-use crate::tools::copy::{Losses, Present, ToServer, copy};
-use crate::tools::dump_file;
+use crate::tools::copy::{Losses, Outcome, Present, Selection, ToServer, copy, copy_snapshot};
 use crate::tools::tls::Trust;
+use crate::tools::{dump_file, follow};
 
 /// The flags of `dotted import`.
 #[derive(Args, Clone, Debug)]
 pub struct ImportOptions {
     /// The source: a running Redis or Dotted (HOST:PORT, redis://user:password@host:port, or rediss:// for TLS), or a
-    /// dump.rdb, appendonly.aof or appendonlydir. Files need an installed redis-server.
+    /// dump.rdb, appendonly.aof or appendonlydir. An AOF needs an installed redis-server.
     pub from: Origin,
-    /// The database to import, if the source is a file.
-    #[arg(long, default_value_t = 0, value_name = "NUMBER")]
-    database: u32,
+    /// The one database to import, as /NUMBER after an address does [default: all, each into the same number].
+    #[arg(long, value_name = "NUMBER")]
+    database: Option<u32>,
+    /// Keep applying the writes of a running Redis until interrupted, and say when it is safe to switch.
+    #[arg(long)]
+    follow: bool,
     /// The CA certificate that verifies the source (PEM) [default: --tls-ca].
     #[arg(long, value_name = "FILE")]
     from_tls_ca: Option<PathBuf>,
@@ -41,7 +47,7 @@ pub struct ImportOptions {
     /// Overwrite existing keys instead of skipping them.
     #[arg(long)]
     replace: bool,
-    /// Exit with status 0 even if something was skipped or changed, such as other databases or TTLs of hash fields.
+    /// Exit with status 0 even if something was skipped or changed, such as keys of a module's type.
     /// Each loss is still reported.
     #[arg(long)]
     accept_losses: bool,
@@ -75,13 +81,53 @@ impl FromStr for Origin {
 /// [`Error::NotAllTaken`] if keys were rejected, and [`Error::NotWell`] if something was skipped or changed.
 pub fn import(options: &ImportOptions) -> Result<(), Error> {
     match &options.from {
-        Origin::Server(address) if options.database == 0 => import_from(address, options),
-        Origin::Server(address) => {
-            let why = format!("--database applies only to files: append /{} to the address", options.database);
-            Err(Error::Setting(address.to_string(), why))
+        Origin::Server(address) => import_from(address, options),
+        Origin::Files(path) if options.follow => {
+            Err(Error::Setting(path.display().to_string(), "--follow needs a running Redis".to_owned()))
         }
-        Origin::Files(path) => import_from(&dump_file::load(path, options.database)?.address, options),
+        Origin::Files(path) if path.extension().is_some_and(|ending| ending == "rdb") => import_snapshot(path, options),
+        Origin::Files(path) => import_from(&dump_file::load(path)?.address, options),
     }
+}
+
+impl ImportOptions {
+    /// Returns the keys to copy from a source whose address names this database.
+    fn selection(&self, database: Option<u32>) -> Selection<'_> {
+        let into_one = self.to.node.database.filter(|database| *database > 0).map(|_| 0);
+        Selection { only: self.database.or(database).or(into_one), matching: self.matching.as_deref() }
+    }
+
+    fn target(&self, client: Client) -> ToServer {
+        ToServer::new(client, if self.replace { Present::Replaced } else { Present::Left })
+    }
+
+    fn finish(&self, to: ToServer, mut outcome: Outcome) -> Result<(), Error> {
+        let taken = to.finish(&mut outcome, "imported");
+        let is_accepted = |why: &Error| self.accept_losses && matches!(why, Error::NotAllTaken { .. });
+        taken
+            .or_else(|why| if is_accepted(&why) { Ok(()) } else { Err(why) })
+            .and(outcome.losses.report(self.accept_losses))
+    }
+}
+
+/// Verifies a whole RDB file, then copies it. An installed redis-server may know what this release does not.
+fn import_snapshot(path: &Path, options: &ImportOptions) -> Result<(), Error> {
+    let open = || File::open(path).map(BufReader::new).map_err(|why| Error::File(path.to_owned(), why));
+    let name = path.display().to_string();
+    let verify = |mut snapshot: Snapshot<_>| {
+        std::iter::from_fn(|| snapshot.next().transpose()).try_for_each(|item| item.map(drop))
+    };
+    match Snapshot::open(open()?).and_then(verify) {
+        Ok(()) => {}
+        Err(unknown @ Unreadable::Unknown(_)) => {
+            let loaded = dump_file::load(path).map_err(|why| Error::NotWell(format!("{why}; {unknown}")))?;
+            return import_from(&loaded.address, options);
+        }
+        Err(why) => return Err(Error::Setting(name, why.to_string())),
+    }
+    let mut to = options.target(options.to.connect()?);
+    let outcome = copy_snapshot((&name, open()?), options.selection(None), &mut to, &mut |_, _, _| {})?;
+    options.finish(to, outcome)
 }
 
 fn import_from(address: &Address, options: &ImportOptions) -> Result<(), Error> {
@@ -94,7 +140,8 @@ fn import_from(address: &Address, options: &ImportOptions) -> Result<(), Error> 
     };
     let ca = ca.or_else(|| shared.tls_ca.clone());
     let trust = Trust { tls_ca: ca, tls_name: name, tls_cert: own_certificate, tls_key: own_key };
-    let mut from = Client::connect(&address.clone().trusting(&trust)?)?;
+    let address = &address.clone().trusting(&trust)?;
+    let mut from = Client::connect(address)?;
     let mut client = options.to.connect()?;
     let origin = cluster_of(&mut from);
     if origin.is_some()
@@ -104,26 +151,17 @@ fn import_from(address: &Address, options: &ImportOptions) -> Result<(), Error> 
         let why = "the source is a member of the target cluster, which already has these keys".to_owned();
         return Err(Error::Setting(address.to_string(), why));
     }
-    let mut to = ToServer::new(client, if options.replace { Present::Replaced } else { Present::Left });
-    let mut outcome = copy(&mut from, options.matching.as_deref(), &mut to)?;
-    note_other_sources(&mut from, address, matches!(options.from, Origin::Files(_)), &mut outcome.losses);
-    let taken = to.finish(&mut outcome, "imported");
-    let is_accepted = |why: &Error| options.accept_losses && matches!(why, Error::NotAllTaken { .. });
-    taken
-        .or_else(|why| if is_accepted(&why) { Ok(()) } else { Err(why) })
-        .and(outcome.losses.report(options.accept_losses))
+    let (mut to, selection) = (options.target(client), options.selection(address.database));
+    let mut outcome = match options.follow {
+        true => follow::follow(address, selection, &mut to)?,
+        false => copy(&mut from, selection, &mut to)?,
+    };
+    note_other_masters(&mut from, &mut outcome.losses);
+    options.finish(to, outcome)
 }
 
-/// Records the databases and the cluster nodes whose keys a copy from this address does not reach.
-pub(super) fn note_other_sources(from: &mut Client, address: &Address, is_file: bool, losses: &mut Losses) {
-    // If the user may not run INFO, no loss is reported.
-    let keyspace = from.call(&words([&b"INFO"[..], b"keyspace"])).map(|it| text(&it)).unwrap_or_default();
-    let databases = keyspace.lines().filter_map(|line| line.strip_prefix("db")?.split_once(':'));
-    for (number, _) in databases.filter(|(number, _)| number.parse() != Ok(address.database)) {
-        let how = if is_file { format!("--database {number}") } else { format!("{address}/{number}") };
-        losses
-            .add("other databases have keys as well, which were not copied", format!("database {number} (use {how})"));
-    }
+/// Records the nodes of a Redis Cluster whose keys a copy from this one does not reach.
+pub(super) fn note_other_masters(from: &mut Client, losses: &mut Losses) {
     let is_dotted = cluster_of(from).is_some();
     for master in other_masters(from, is_dotted) {
         losses.add("other masters of this Redis Cluster have keys as well, which were not copied", master);

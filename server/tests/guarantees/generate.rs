@@ -11,13 +11,14 @@ use crate::scenario::{Line, Scenario};
 /// may have more digits than a decimal, `$i` an entry's id, `$t` a TTL in ms, and `$T`, `$S` a time in ms or seconds.
 struct Family(&'static str, &'static str, &'static str);
 
-const FAMILIES: [Family; 9] = [
+const FAMILIES: [Family; 10] = [
     Family(
         "s",
         "SET @ $v; SET @ $v PX $t; SET @ $v NX; SET @ $v KEEPTTL; SETNX @ $v; SETEX @ $n $v; PSETEX @ $t $v; GETSET @ $v; \
          GETDEL @; GETEX @ PX $t; GETEX @ PERSIST; MSET @ $v % $v; MSETNX @ $v % $v; APPEND @ x; APPEND @ y; SETRANGE @ 1 z; \
          SETBIT @ $n 1; BITFIELD @ SET u8 0 7$n; BITOP OR @ @ %; DOT.SET @ - $v; DOT.SET @ - $v PX $t; DOT.DEL @ <context>; \
-         DOT.RESOLVE @ LWW; DOT.RESOLVE @ BITOR; DOT.IMPORT @ string \"\" one two; RESTORE @ $t <dump> REPLACE; INCR @",
+         DOT.RESOLVE @ LWW; DOT.RESOLVE @ BITOR; DOT.IMPORT @ string \"\" one two; RESTORE @ $t <dump> REPLACE; INCR @; \
+         SET @ $v IFEQ $v; DELIFEQ @ $v; MSETEX 2 @ $v % $v PX $t",
         "GET @; DOT.GET @",
     ),
     Family(
@@ -52,11 +53,19 @@ const FAMILIES: [Family; 9] = [
     ),
     Family(
         "x",
-        "XADD @ $i f $m; XADD @ $i f $m; XADD @ $i f $m; XADD @ $i f $m; XDEL @ $i; XTRIM @ MAXLEN 1; XGROUP CREATE @ g 0 MKSTREAM; \
+        "XADD @ $i f $m; XADD @ $i f $m; XADD @ $i f $m; XADD @ $i f $m; XDEL @ $i; XTRIM @ MAXLEN 1; XSETID @ $i; \
+         XGROUP CREATE @ g 0 MKSTREAM; \
          XGROUP CREATE @ g $ MKSTREAM; XGROUP SETID @ g 0; XGROUP DESTROY @ g; XGROUP CREATECONSUMER @ g c; \
          XGROUP DELCONSUMER @ g c; XREADGROUP GROUP g c COUNT 1 STREAMS @ >; XREADGROUP GROUP g c COUNT 1 STREAMS @ >; \
          XREADGROUP GROUP g c COUNT 99 STREAMS @ >; XACK @ g $i; XCLAIM @ g c 0 $i JUSTID; XAUTOCLAIM @ g c 0 0 JUSTID",
         "XRANGE @ - +; XLEN @; XINFO GROUPS @; XPENDING @ g; XREADGROUP GROUP g c COUNT 99 STREAMS @ >",
+    ),
+    Family(
+        "f",
+        "HSET @ $m $v; HSET @ p $v; HSETEX @ PXAT 410244480000$n FIELDS 1 $m $v; HPEXPIREAT @ 410244480000$n FIELDS 1 p; \
+         HEXPIREAT @ 410244480$n FIELDS 1 $m; HEXPIRE @ $n000 FIELDS 1 p; HPEXPIRE @ 0 FIELDS 1 $m; HPERSIST @ FIELDS 1 p; \
+         HGETEX @ PXAT 410244480000$n FIELDS 1 $m; HGETDEL @ FIELDS 1 $m",
+        "HGETALL @; HPEXPIRETIME @ FIELDS 1 p",
     ),
     Family("p", "PFADD @ $m; PFADD @ $m; PFMERGE @ %", "PFCOUNT @"),
     Family(
@@ -71,7 +80,7 @@ const FAMILIES: [Family; 9] = [
 const MIXED: usize = 7;
 
 const GENERIC: &str = "PEXPIRE @ $t; PEXPIRE @ $t; PEXPIRE @ $t; EXPIRE @ $n; PEXPIREAT @ $T; EXPIREAT @ $S; PERSIST @; DEL @; \
-                       DEL @; UNLINK @; RENAME @ %; RENAMENX @ %; COPY @ % REPLACE";
+                       DEL @; UNLINK @; RENAME @ %; RENAMENX @ %; COPY @ % REPLACE; MOVE @ 1";
 
 fn pick<'t>(rng: &mut Rng, list: &'t str) -> &'t str {
     rng.choice(list.split("; ").collect::<Vec<_>>()).unwrap()

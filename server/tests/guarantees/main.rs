@@ -48,8 +48,9 @@ fn every_write_command_is_generated() {
     }
     let all = Cluster::new(&[0; 3]).run(0, "ACL CAT write").reply;
     assert!(all.len() > 90);
-    // Libraries of functions are no keys, and PFMERGE sends DOT.PFJOIN.
-    let is_of_keys = |name: &&String| !name.starts_with("function|") && *name != "dot.pfjoin";
+    // Libraries of functions are no keys, PFMERGE sends DOT.PFJOIN, and SWAPDB is refused.
+    let is_of_keys =
+        |name: &&String| !name.starts_with("function|") && !["dot.pfjoin", "swapdb"].contains(&name.as_str());
     let missing: Vec<&String> = all.iter().filter(is_of_keys).filter(|name| !generated.contains(*name)).collect();
     assert!(missing.is_empty(), "add {missing:?} to generate.rs and spec/commands.rs");
 }

@@ -5,6 +5,7 @@
 
 mod commands;
 mod expiry;
+mod fields;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,7 +18,7 @@ enum Type {
     Zset,
     List,
     Stream,
-    /// The state of a consumer group, which is no type.
+    /// The state of a consumer group, or the TTL of a field. Neither is a type.
     Group,
     Expiry,
 }
@@ -39,6 +40,8 @@ enum What {
     /// A group has come to this id, and has read or skipped these entries.
     Progress(String, BTreeSet<Id>),
     Ttl(expiry::Ttl),
+    /// These values of a hash field expire at this time, or never.
+    FieldTtl(Option<u64>, Vec<Id>),
     /// The key has expired: what was written before this time stays gone.
     Expired(u64),
 }
@@ -177,6 +180,14 @@ impl Side<'_> {
 
     fn winner(&self, key: &str, of: Type, name: &str) -> Option<String> {
         self.siblings(key, of, name).into_iter().next().map(|sibling| sibling.text)
+    }
+
+    /// The greatest of the concurrent values of a cell, word by word.
+    fn greatest<const N: usize>(&self, key: &str, of: Type, name: &str) -> [String; N] {
+        let cell = self.cell(key, of, name);
+        let word =
+            |at| cell.iter().filter_map(|it| it.value()?.0.split(' ').nth(at)).max().unwrap_or_default().to_owned();
+        std::array::from_fn(word)
     }
 
     fn make(&mut self, key: &str, of: Type, name: &str, what: What) -> Id {

@@ -90,6 +90,7 @@ fn writes() -> Vec<(&'static str, Write)> {
         Write::RemoveObserved(..) => "remove-observed",
         Write::RemoveKey => "remove-key",
         Write::Clear => "clear",
+        Write::ClearNamespace(_) => "clear-namespace",
         Write::Call(_) => "call",
         Write::IncrementBy(..) => "increment-by",
     };

@@ -75,6 +75,7 @@ fn bull_and_bullmq_run_every_job_of_bulk_adds_flows_and_retries() {
     let data = tempfile::tempdir().expect("a directory");
     let [_first, second] = two_nodes_with_one_slot(&data.path().join("one"));
     run("node", "job_counts.js", &[port(&second), "bull"]);
+    run("node", "job_counts.js", &[port(&Process::serve(&data.path().join("alone"), &[])), "bull"]);
     let three = three_nodes(data.path());
     run("node", "job_counts.js", &[port(&three[1]), "{bull}"]);
 }
@@ -83,6 +84,15 @@ fn bull_and_bullmq_run_every_job_of_bulk_adds_flows_and_retries() {
 #[ignore = "needs Sidekiq"]
 fn sidekiq_runs_every_large_job_that_is_scheduled_or_fails() {
     let data = tempfile::tempdir().expect("a directory");
+    let one = Process::serve(&data.path().join("alone"), &[]);
+    run("ruby", "sidekiq_jobs.rb", &[port(&one)]);
     let [_first, second] = two_nodes_with_one_slot(data.path());
     run("ruby", "sidekiq_jobs.rb", &[port(&second)]);
+}
+
+#[test]
+#[ignore = "needs Django and channels_redis"]
+fn django_and_channels_run_with_their_documented_settings() {
+    let data = tempfile::tempdir().expect("a directory");
+    run("python3", "django_site.py", &[port(&Process::serve(data.path(), &[]))]);
 }

@@ -251,7 +251,12 @@ impl Client {
         self.run("EXEC")
     }
 
-    /// A line of INFO.
+    /// Runs commands that are separated by semicolons. Returns their replies so, each on one line.
+    pub fn run_all(&mut self, commands: &str) -> String {
+        commands.split("; ").map(|command| self.run(command).replace('\n', " ")).collect::<Vec<_>>().join("; ")
+    }
+
+    /// Returns a field of `INFO`.
     pub fn info(&mut self, name: &str) -> String {
         let text = self.call(&["INFO"]);
         let line = text.lines().find_map(|line| line.trim_end().strip_prefix(&format!("{name}:")).map(str::to_owned));

@@ -36,7 +36,7 @@ const LAYERS: &[(&str, &[&str])] = &[
             "map_reduce",
             "scripting",
             "data",
-            "rounds monitoring",
+            "rounds monitoring eviction",
             "authorize events requests",
             "limits",
             "spec",

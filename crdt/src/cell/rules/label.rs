@@ -36,6 +36,9 @@ pub enum Label<A> {
     /// A value derived, in one or more steps, from the value with this dot while that value had a TTL. A longer TTL set
     /// concurrently on the original applies to this value too.
     Origin(Dot<A>),
+    /// The TTL of a hash field, as an expiry time in milliseconds since 1970; `None` after `HPERSIST`. It is a reset in
+    /// the field's own cell, and its [`Label::ValueTtl`]s name the values that it applies to.
+    FieldTtl(Option<u64>),
 }
 
 const TAGS: u64 = 16;
@@ -58,6 +61,7 @@ impl<A: Actor> Label<A> {
             Label::Origin(value) => (9, value, 0),
             Label::KeyTtl => (6, own, 0),
             Label::KeptTtl => (7, own, 0),
+            Label::FieldTtl(ms) => (10, own, ms.map_or(-1, |ms| i64::try_from(ms).unwrap_or(i64::MAX))),
             Label::Expired(before) => (8, own, i64::try_from(before.0).unwrap_or(i64::MAX)),
         };
         let total = Decimal::from_parts(argument, (tie(own.counter) * TAGS + tag) as i64).unwrap_or_default();
@@ -81,6 +85,7 @@ impl<A: Actor> Label<A> {
                 6 => Label::KeyTtl,
                 7 => Label::KeptTtl,
                 8 => Label::Expired(Hlc(u64::try_from(mark.total.whole()).ok()?)),
+                10 => Label::FieldTtl(u64::try_from(mark.total.whole()).ok()),
                 _ => return None,
             })
         })
@@ -90,6 +95,13 @@ impl<A: Actor> Label<A> {
     #[must_use]
     pub fn origin(dot: &Dot<A>, entry: &Entry<A>) -> Option<Dot<A>> {
         Self::all(dot, entry).find_map(|label| if let Label::Origin(origin) = label { Some(origin) } else { None })
+    }
+
+    /// Returns the time in the entry's [`Label::FieldTtl`], if it has that label.
+    #[must_use]
+    pub fn field_ttl(dot: &Dot<A>, entry: &Entry<A>) -> Option<Option<u64>> {
+        let Content::Reset { .. } = entry.content else { return None };
+        Self::all(dot, entry).find_map(|label| if let Label::FieldTtl(ms) = label { Some(ms) } else { None })
     }
 
     /// Returns whether the entry has this label.

@@ -3,6 +3,8 @@
 //! Each value of a string has its own TTL. Everything else in a key shares one TTL, which expires the entries written
 //! before the expiry time. The longest of concurrent TTLs wins, and [`NEVER`] beats all. An unlabelled entry, written
 //! by a release without labels, is the TTL of the key and of every value that has none.
+//!
+//! A hash field follows the rule of a string, with its TTLs in its own cell: see [`Ttls::of_field`].
 
 use causal::{Actor, Dot};
 
@@ -73,9 +75,28 @@ impl<A: Actor> Ttls<A> {
             }
         }
         ttls.key = ttls.key.or(kept);
-        ttls.values.sort_by(|x, y| x.0.cmp(&y.0).then(y.1.cmp(&x.1)));
-        ttls.values.dedup_by(|shorter, longest| shorter.0 == longest.0);
-        ttls
+        ttls.sorted()
+    }
+
+    /// Reads the TTLs in the cell of a hash field, if it has any. Each applies to the values that its writer had seen, and
+    /// to the increments made before it runs out.
+    #[must_use]
+    pub fn of_field(cell: &Cell<A>) -> Option<Self> {
+        let mut ttls = Self { values: Vec::new(), key: None, unlabelled: None, expired: None };
+        for (dot, entry) in cell.iter() {
+            let Some(ms) = Label::field_ttl(dot, entry).map(|ms| ms.unwrap_or(NEVER_MS)) else { continue };
+            ttls.key = ttls.key.max(Some(Limit { ms, written: entry.at }));
+            let value = |label| if let Label::ValueTtl(value) = label { Some((value, ms)) } else { None };
+            ttls.values.extend(Label::all(dot, entry).filter_map(value));
+        }
+        ttls.key.is_some().then(|| ttls.sorted())
+    }
+
+    /// Keeps the longest TTL of each value.
+    fn sorted(mut self) -> Self {
+        self.values.sort_by(|x, y| x.0.cmp(&y.0).then(y.1.cmp(&x.1)));
+        self.values.dedup_by(|shorter, longest| shorter.0 == longest.0);
+        self
     }
 
     /// Returns the expiry time of everything in the key except string values.

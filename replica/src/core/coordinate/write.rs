@@ -16,7 +16,7 @@ use crate::quorum::{AckLevel, Holder, Need, Nodes, QuorumKind, Receipt};
 pub(super) const COUNTED_BYTES: u64 = 32 * 1024;
 
 /// A long call takes time to decode before it touches any record, so its bytes count against the budget of a request.
-const CALL_BYTES_PER_RECORD: u64 = 128;
+pub(in crate::core) const CALL_BYTES_PER_RECORD: u64 = 128;
 
 impl Core {
     /// Applies a write and starts replicating it.

@@ -7,7 +7,8 @@ use std::sync::Arc;
 
 use replica::{Member, NodeId, Operation, PartitionId, View};
 
-use crate::command::requests::request;
+use crate::command::requests::of_partition;
+use crate::command::spec::flags::Flags;
 use crate::command::spec::subcommands;
 use crate::command::spec::{Command, NO_KEYS, READ_FAST, on_connection};
 use crate::node::Node;
@@ -29,6 +30,7 @@ pub(crate) static COMMANDS: &[Command] = &[
         "Describes the nodes and the slots that they coordinate: SLOTS, SHARDS, NODES, INFO, MYID, KEYSLOT.",
         cluster,
     )
+    .with(Flags::DESCRIBES_NODE)
     .subcommands(subcommands::CLUSTER),
     on_connection(
         "READONLY",
@@ -84,7 +86,7 @@ fn stretches(node: &Node, view: &View) -> Vec<Stretch> {
 }
 
 /// Forty hexadecimal digits, as clients expect.
-fn id_of(node: NodeId) -> String {
+pub(super) fn id_of(node: NodeId) -> String {
     format!("{:032x}00000000", node.0.as_u128())
 }
 
@@ -237,10 +239,14 @@ fn keys_in(slot: u16, arguments: &Arguments<'_>, session: &Session, node: &Node)
     };
     let all = Operation::Scan { from: replica::KeyHash(0), count_keys: u32::MAX, conflicts_only: false };
     let partition = if node.slots.are_one() { node.slots.partition_of(b"") } else { PartitionId::of_slot(slot) };
-    let scan = replica::Request { partition, ..request(session, node, b"", all) };
+    let scan = replica::Request { partition, ..of_partition(session, node, all) };
+    let database = session.database;
     Step::ask_one(scan, move |answer, node| match answer {
         replica::Answer::Page(keys, ..) => {
-            let own = keys.into_iter().map(|(key, _)| key.0).filter(|key| redis_protocol::redis_keyslot(key) == slot);
+            let own = keys.iter().map(|(key, _)| replica::Namespace::split(&key.0)).filter(|(of, _)| *of == database);
+            let own = own
+                .map(|(_, key)| key.to_vec())
+                .filter(|key| redis_protocol::redis_keyslot(node.slots.bucket_of(key).unwrap_or(key)) == slot);
             match most {
                 None => Reply::count(own.count()).into(),
                 Some(most) => Reply::array(own.take(most)).into(),

@@ -13,6 +13,7 @@ use crate::command::spec::subcommands::begin_sub;
 use crate::command::spec::{ANYWHERE, Command, NO_KEYS, on_connection};
 use crate::node::Node;
 use crate::request::arguments::Arguments;
+use crate::request::error::Done;
 use crate::request::session::{Mode, Replies, Session};
 use crate::request::step::Step;
 use crate::resp::{Protocol, Reply, parse_integer};
@@ -42,7 +43,8 @@ pub(crate) static COMMANDS: &[Command] = &[
         "Selects RESP2 or RESP3 and describes the server.",
         hello,
     ),
-    on_connection("SELECT", 2, &["fast"], NO_KEYS, GROUP, "Selects database 0, the only one.", select),
+    on_connection("SELECT", 2, &["fast", ANYWHERE], NO_KEYS, GROUP, "Selects a database, 0 to 15.", select)
+        .and_on_coordinator(select_on_coordinator),
     on_connection("QUIT", -1, ANYTIME, NO_KEYS, GROUP, "Closes the connection.", quit),
     on_connection("RESET", 1, ANYTIME, NO_KEYS, GROUP, "Restores the connection's initial state.", reset),
     on_connection(
@@ -123,12 +125,16 @@ fn hello(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> 
     .into()
 }
 
-fn select(arguments: &Arguments<'_>, _: &mut Session, _: &Arc<Node>) -> Step {
-    match parse_integer(arguments.get(1)) {
-        Some(0) => Reply::ok().into(),
-        Some(_) => Reply::error("ERR DB index is out of range").into(),
-        None => Reply::not_an_integer().into(),
-    }
+fn select(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
+    arguments
+        .database(1, node)
+        .map(|database| session.select(database))
+        .map_or_else(Into::into, |()| Reply::ok().into())
+}
+
+fn select_on_coordinator(arguments: &Arguments<'_>, keys: &mut replica::Keys<'_, '_>, node: &Arc<Node>) -> Done {
+    keys.select(Some(arguments.database(1, node)?));
+    Ok(Reply::ok())
 }
 
 fn quit(_: &Arguments<'_>, session: &mut Session, _: &Arc<Node>) -> Step {
@@ -194,7 +200,10 @@ fn client(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) ->
             session.client.spare(arguments.is(2, "ON"));
             Reply::ok()
         }
-        ("NO-TOUCH", 3) if one_of(&["ON", "OFF"]) => Reply::ok(),
+        ("NO-TOUCH", 3) if one_of(&["ON", "OFF"]) => {
+            session.touches = arguments.is(2, "OFF");
+            Reply::ok()
+        }
         ("REPLY", 3) => set_reply_mode(arguments, session),
         ("PAUSE", 3 | 4) => pause(arguments, node).unwrap_or_else(|refused| refused),
         ("UNPAUSE", 2) => {

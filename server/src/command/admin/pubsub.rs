@@ -103,6 +103,7 @@ pub(crate) static COMMANDS: &[Command] = &[
         "Describes this node's subscriptions: CHANNELS, NUMSUB, NUMPAT, SHARDCHANNELS, SHARDNUMSUB.",
         pubsub,
     )
+    .with(Flags::DESCRIBES_NODE)
     .subcommands(subcommands::PUBSUB),
 ];
 

@@ -151,7 +151,7 @@ impl Span {
 fn bitcount(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
     let span = match arguments.len() {
         2 => Ok(Span { from: 0, to: -1, in_bits: false }),
-        3 => Err(Reply::syntax_error().into()),
+        3 => arguments.integer(2).map(|from| Span { from, to: -1, in_bits: false }),
         _ => Span::parse(arguments, 2),
     };
     match span {

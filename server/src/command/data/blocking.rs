@@ -6,11 +6,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use replica::{Answer, ByteString, CellKind, Operation, Read, Request};
+use replica::{Answer, ByteString, CellKind, Namespace, Operation, Read, Request};
 use tokio::time::{Instant, timeout_at};
 
 use crate::command::limits::check_name;
-use crate::command::requests::{Deciding, call, decide, request};
+use crate::command::requests::{Deciding, across, call, decide, request};
 use crate::command::spec::{COUNTED, COUNTED_LATER};
 use crate::node::Node;
 use crate::request::arguments::{Arguments, parse_float};
@@ -47,7 +47,7 @@ impl Attempt {
     fn given(&self, answer: &Answer, node: &Node) -> Option<Reply> {
         let reply = match answer {
             Answer::Written(written) => {
-                self.last.note([(self.request.key.clone(), written.own.context.clone())]);
+                self.last.note([(Namespace::split(&self.request.key).1.to_vec(), written.own.context.clone())]);
                 call::said(&written.said.0)
             }
             other => refusal(other, node),
@@ -167,12 +167,14 @@ pub(crate) fn until_moved(
     let named: Vec<ByteString> = command.iter().copied().map(ByteString::from).collect();
     let inner = Arguments::kept(&named);
     let Some(found) = crate::command::spec::registry::find(inner.get(0)) else { return Reply::syntax_error().into() };
-    // Source and destination must share a slot.
-    if found.keys.of(&inner).is_ok_and(|all| !node.slots.are_together(all.iter().copied())) {
-        return Reply::cross_slot().into();
-    }
+    let (keys, asked) = (found.keys.of(&inner).unwrap_or_default(), of(command, source, session, node));
+    let request = match node.slots.are_together(keys.iter().copied()) {
+        true => asked,
+        false if node.spans_slots() => across(asked, &keys, true, node),
+        false => return Reply::cross_slot().into(),
+    };
     let attempts = vec![Attempt {
-        request: of(command, source, session, node),
+        request,
         look: look(source, session, node),
         told: None,
         kind: CellKind::Item,
@@ -208,7 +210,7 @@ fn begin(attempts: Vec<Attempt>, timeout: &[u8], keys: &[&[u8]], session: &Sessi
         return refused.into();
     }
     let deadline = (seconds > 0.0).then(|| Instant::now() + Duration::from_secs_f64(seconds));
-    let keys: Vec<Vec<u8>> = keys.iter().map(|key| key.to_vec()).collect();
+    let keys: Vec<Vec<u8>> = keys.iter().map(|key| session.database.stored(key).into_owned()).collect();
     // Commands do not block inside a transaction.
     let (waits, seen, client) = (session.has_connection(), session.seen.clone(), session.id);
     // Check all keys in one round.
@@ -298,8 +300,8 @@ async fn wait(
     }
 }
 
-/// Returns whether this node owns all these keys, and so sees every change to them.
+/// Returns whether this node owns the keys with these stored names, and so sees every change to them.
 pub(crate) fn sees_all(keys: &[Vec<u8>], node: &Node) -> bool {
     let view = node.view();
-    keys.iter().all(|key| view.replicas(node.slots.partition_of(key)).serving.contains(&node.id))
+    keys.iter().all(|key| view.replicas(node.slots.partition_of(Namespace::split(key).1)).serving.contains(&node.id))
 }

@@ -1,51 +1,83 @@
-//! Commands on whole keys: `COPY`, `RENAME`, `DUMP`, `RESTORE`, `OBJECT` and `MEMORY`. Copies keep only winning
+//! Commands on whole keys: `COPY`, `MOVE`, `RENAME`, `DUMP`, `RESTORE`, `OBJECT` and `MEMORY`. Copies keep only winning
 //! siblings.
 
 use std::sync::Arc;
 
-use replica::{Answer, CellKind, Found, Keys, Observed, Operation, Read, Write};
+use replica::{Answer, CellKind, Found, Keys, Namespace, Observed, Operation, Read, Write};
 
 use crate::acl::Access;
 use crate::command::limits::check_name;
-use crate::command::requests::{RequestOptions, call, call_on, read, request};
+use crate::command::requests::{RequestOptions, call, call_on, call_on_stored, read, request};
 use crate::command::spec::access::KeyAccess;
 use crate::command::spec::events;
 use crate::command::spec::events::Events;
+use crate::command::spec::flags::Flags;
 use crate::command::spec::subcommands;
 use crate::command::spec::{
-    Command, ONE_KEY, READ, SECOND, TWO_KEYS, WRITE, WRITE_IN_TURN, on_connection, on_coordinator,
+    Command, ONE_KEY, READ, REMOVE_FAST, REMOVE_IN_TURN, SECOND, TWO_KEYS, WRITE, WRITE_IN_TURN, on_connection,
+    on_coordinator,
 };
 use crate::keyspace::dump::Dump;
+use crate::keyspace::rdb;
 use crate::node::Node;
 use crate::os::memory::memory as memory_of_process;
 use crate::request::arguments::Arguments;
 use crate::request::background::{Background, LARGE_CELLS};
-use crate::request::call::{Call, Conditions};
+use crate::request::call::{Call, Conditions, encode_command};
 use crate::request::error::{Done, partly_executed, refusal};
 use crate::request::session::Session;
 use crate::request::step::Step;
-use crate::resp::{Reply, parse_integer};
+use crate::request::values::within;
+use crate::resp::Reply;
 
 const GROUP: &str = "generic";
 
 pub(crate) static COMMANDS: &[Command] = &[
-    on_connection("RENAME", 3, WRITE_IN_TURN, TWO_KEYS, GROUP, "Renames a key; atomic within a slot.", rename)
-        .and_on_coordinator(rename_on_coordinator)
-        .access(KeyAccess::FirstAndRest(Access::BOTH, Access::WRITE))
-        .notifies(Events::Custom(events::rename)),
-    on_connection("RENAMENX", 3, WRITE_IN_TURN, TWO_KEYS, GROUP, "Renames a key if the new name is free.", renamenx)
+    on_connection(
+        "RENAME",
+        3,
+        REMOVE_IN_TURN,
+        TWO_KEYS,
+        GROUP,
+        "Renames a key; in a cluster, atomic within a slot.",
+        rename,
+    )
+    .and_on_coordinator(rename_on_coordinator)
+    .access(KeyAccess::FirstAndRest(Access::BOTH, Access::WRITE))
+    .notifies(Events::Custom(events::rename)),
+    on_connection("RENAMENX", 3, REMOVE_IN_TURN, TWO_KEYS, GROUP, "Renames a key if the new name is free.", renamenx)
         .and_on_coordinator(renamenx_on_coordinator)
         .access(KeyAccess::FirstAndRest(Access::BOTH, Access::WRITE))
         .categories(&["keyspace", "write", "fast"])
         .notifies(Events::Custom(events::rename)),
-    on_connection("COPY", -3, WRITE_IN_TURN, TWO_KEYS, GROUP, "Copies a key; atomic within a slot.", copy)
-        .and_on_coordinator(copy_on_coordinator)
-        .access(KeyAccess::FirstAndRest(Access::READ, Access::WRITE))
-        .notifies(Events::Custom(events::copy)),
+    on_connection(
+        "COPY",
+        -3,
+        WRITE_IN_TURN,
+        TWO_KEYS,
+        GROUP,
+        "Copies a key; in a cluster, atomic within a slot.",
+        copy,
+    )
+    .and_on_coordinator(copy_on_coordinator)
+    .access(KeyAccess::FirstAndRest(Access::READ, Access::WRITE))
+    .notifies(Events::Own),
+    on_connection("MOVE", 3, REMOVE_FAST, ONE_KEY, GROUP, "Moves a key to another database that lacks it.", move_key)
+        .and_on_coordinator(move_on_coordinator)
+        .access(KeyAccess::All(Access::BOTH))
+        .notifies(Events::Own),
     on_connection("DUMP", 2, READ, ONE_KEY, GROUP, "Serializes a key in Dotted's own format.", dump),
-    on_coordinator("RESTORE", -4, WRITE, ONE_KEY, GROUP, "Creates a key from the output of DUMP.", restore)
-        .categories(&["keyspace", "write", "dangerous", "slow"])
-        .notifies(Events::Custom(events::restore)),
+    on_coordinator(
+        "RESTORE",
+        -4,
+        WRITE,
+        ONE_KEY,
+        GROUP,
+        "Creates a key from the output of DUMP, of Dotted or of Redis.",
+        restore,
+    )
+    .categories(&["keyspace", "write", "dangerous", "slow"])
+    .notifies(Events::Custom(events::restore)),
     on_connection(
         "OBJECT",
         -2,
@@ -55,9 +87,11 @@ pub(crate) static COMMANDS: &[Command] = &[
         "Returns Redis-style details of a key: ENCODING, REFCOUNT, IDLETIME, FREQ.",
         object,
     )
+    .with(Flags::NO_TOUCH)
     .access(KeyAccess::All(Access::NONE))
     .subcommands(subcommands::OBJECT),
     on_connection("MEMORY", -2, READ, SECOND, "server", "Estimates a key's size in bytes: USAGE key.", memory)
+        .with(Flags::NO_TOUCH)
         .access(KeyAccess::All(Access::NONE))
         .subcommands(subcommands::MEMORY),
 ];
@@ -66,6 +100,8 @@ pub(crate) static COMMANDS: &[Command] = &[
 #[derive(Clone, Copy)]
 struct Transfer {
     conditions: Conditions,
+    /// The database of the destination, unless it is that of the source.
+    database: Option<Namespace>,
     /// Whether the source is removed.
     moves: bool,
     /// The reply on success.
@@ -78,16 +114,23 @@ fn no_such_key() -> Reply {
     Reply::error("ERR no such key")
 }
 
-const RENAME: Transfer =
-    Transfer { conditions: Conditions { absent_only: false }, moves: true, done: Reply::ok, missing: no_such_key };
+const RENAME: Transfer = Transfer {
+    conditions: Conditions { absent_only: false },
+    database: None,
+    moves: true,
+    done: Reply::ok,
+    missing: no_such_key,
+};
 const RENAMENX: Transfer = Transfer {
     conditions: Conditions { absent_only: true },
+    database: None,
     moves: true,
     done: || Reply::Integer(1),
     missing: no_such_key,
 };
 const COPY: Transfer = Transfer {
     conditions: Conditions { absent_only: true },
+    database: None,
     moves: false,
     done: || Reply::Integer(1),
     missing: || Reply::Integer(0),
@@ -102,42 +145,52 @@ fn renamenx(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) 
 }
 
 fn copy(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
-    if arguments.get(1) == arguments.get(2) {
-        return same_key().into();
+    copying(arguments, session.database, node).map_or_else(Step::Reply, |copy| transfer(arguments, session, node, copy))
+}
+
+fn move_key(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
+    let call = |database| call_between(arguments, (arguments.get(1), database), session, node);
+    arguments.database(2, node).map_or_else(Step::Reply, call)
+}
+
+/// Forwards a command whose destination is in the slot of its source, and in this database.
+fn call_between(arguments: &Arguments<'_>, (to, database): (&[u8], Namespace), session: &Session, node: &Node) -> Step {
+    let from = arguments.get(1);
+    if let Err(refused) = check_name(node, from).and_then(|()| check_name(node, to)) {
+        return refused.into();
     }
-    match copying(arguments) {
-        Ok(transfer_as) => transfer(arguments, session, node, transfer_as),
-        Err(refused) => refused.into(),
-    }
+    let names = || vec![session.database.stored(from).into_owned(), database.stored(to).into_owned()];
+    call_on_stored(names, from, Write::Call(encode_command(arguments)), &RequestOptions::of(session), node)
 }
 
 fn same_key() -> Reply {
     Reply::error("ERR source and destination objects are the same")
 }
 
-fn copying(arguments: &Arguments<'_>) -> Result<Transfer, Reply> {
+fn copying(arguments: &Arguments<'_>, source: Namespace, node: &Node) -> Result<Transfer, Reply> {
     let (mut copying, mut at) = (COPY, 3);
     while at < arguments.len() {
         match arguments.word(at).as_str() {
             "REPLACE" => copying.conditions.absent_only = false,
-            "DB" if arguments.get(at + 1) == b"0" => at += 1,
             "DB" if at + 1 < arguments.len() => {
-                let is_number = parse_integer(arguments.get(at + 1)).is_some();
-                let out_of_range = || Reply::error("ERR DB index is out of range");
-                return Err(if is_number { out_of_range() } else { Reply::not_an_integer() });
+                at += 1;
+                copying.database = Some(arguments.database(at, node)?).filter(|database| *database != source);
             }
             _ => return Err(Reply::syntax_error()),
         }
         at += 1;
     }
-    Ok(copying)
+    if copying.database.is_none() && arguments.get(1) == arguments.get(2) { Err(same_key()) } else { Ok(copying) }
 }
 
 /// Renames or copies a key: in one batch within a slot, and otherwise as a separate read, write and removal.
 fn transfer(arguments: &Arguments<'_>, session: &Session, node: &Arc<Node>, transfer: Transfer) -> Step {
     let (from, to) = (arguments.get(1), arguments.get(2));
     if node.slots.are_together([from, to]) {
-        return call(arguments, session, node);
+        return match transfer.database {
+            Some(database) => call_between(arguments, (to, database), session, node),
+            None => call(arguments, session, node),
+        };
     }
     if let Err(refused) = check_name(node, from).and_then(|()| check_name(node, to)) {
         return refused.into();
@@ -149,7 +202,9 @@ fn transfer(arguments: &Arguments<'_>, session: &Session, node: &Arc<Node>, tran
         let writes = move || transfer.writes(found, keys);
         Background::then(is_long, node, writes, move |writes, node| {
             let Some((put, removal)) = writes else { return (transfer.missing)().into() };
-            call_on(&[&to], &to, put, &asker, node).then(move |reply, node| match reply {
+            let mut there = asker.clone();
+            there.scope.database = transfer.database.unwrap_or(asker.scope.database);
+            call_on(&[&to], &to, put, &there, node).then(move |reply, node| match reply {
                 Reply::Integer(1) if transfer.moves => call_on(&[&from_key], &from_key, removal, &asker, node)
                     .map_reply(move |reply| match reply {
                         Reply::Integer(_) => (transfer.done)(),
@@ -174,39 +229,57 @@ impl Transfer {
 }
 
 fn rename_on_coordinator(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) -> Done {
-    transfer_on_coordinator(arguments, keys, node, RENAME)
+    RENAME.execute((arguments.get(1), arguments.get(2)), None, keys, node)
 }
 
 fn renamenx_on_coordinator(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) -> Done {
-    transfer_on_coordinator(arguments, keys, node, RENAMENX)
+    RENAMENX.execute((arguments.get(1), arguments.get(2)), None, keys, node)
 }
 
 fn copy_on_coordinator(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) -> Done {
-    if arguments.get(1) == arguments.get(2) {
-        return Err(same_key().into());
-    }
-    transfer_on_coordinator(arguments, keys, node, copying(arguments)?)
+    let copy = copying(arguments, keys.namespace().unwrap_or_default(), node)?;
+    copy.execute((arguments.get(1), arguments.get(2)), Some("copy_to"), keys, node)
 }
 
-fn transfer_on_coordinator(
-    arguments: &Arguments<'_>,
-    keys: &mut Keys<'_, '_>,
-    node: &Node,
-    transfer: Transfer,
-) -> Done {
-    let (from, to) = (arguments.get(1), arguments.get(2));
-    let Some(dump) = Dump::of(&keys.read(from, &Read::All)?) else { return Ok((transfer.missing)()) };
-    if transfer.conditions.absent_only && keys.read(to, &Read::Summary)?.kind.is_some() {
-        return Ok(Reply::Integer(0));
+fn move_on_coordinator(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) -> Done {
+    let (key, database) = (arguments.get(1), Some(arguments.database(2, node)?));
+    if database == keys.namespace() {
+        return Err(same_key().into());
     }
-    if from != to {
+    Transfer { database, moves: true, ..COPY }.execute((key, key), Some("move_to"), keys, node)
+}
+
+impl Transfer {
+    /// Executes it on the coordinator. Given the event of the destination, it records all events.
+    fn execute(
+        self,
+        (from, to): (&[u8], &[u8]),
+        event: Option<&'static str>,
+        keys: &mut Keys<'_, '_>,
+        node: &Node,
+    ) -> Done {
+        let Some(dump) = Dump::of(&keys.read(from, &Read::All)?) else { return Ok((self.missing)()) };
+        let there = self.database.or(keys.namespace());
+        if self.conditions.absent_only && within(there, keys, |keys| keys.read(to, &Read::Summary))?.kind.is_some() {
+            return Ok(Reply::Integer(0));
+        }
+        if from == to && self.database.is_none() {
+            return Ok((self.done)());
+        }
         dump.check(to, node)?;
-        dump.restore(to, keys)?;
-        if transfer.moves {
+        within(there, keys, |keys| dump.restore(to, keys))?;
+        if self.moves {
             keys.write(from, &Write::RemoveKey)?;
         }
+        if let Some(event) = event {
+            within(there, keys, |keys| keys.note(to, "new"));
+            if self.moves {
+                keys.note(from, "move_from");
+            }
+            within(there, keys, |keys| keys.note(to, event));
+        }
+        Ok((self.done)())
     }
-    Ok((transfer.done)())
 }
 
 fn dump(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
@@ -232,8 +305,10 @@ fn restore(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>)
     if !replaces && keys.read(key, &Read::Summary)?.kind.is_some() {
         return Err(Reply::error("BUSYKEY Target key name already exists.").into());
     }
-    let dump = Dump::from_bytes(arguments.get(3));
-    let mut dump = dump.ok_or_else(|| Reply::error("ERR DUMP payload version or checksum are wrong"))?;
+    let mut dump = match Dump::from_bytes(arguments.get(3)) {
+        Some(dump) => dump,
+        None => rdb::payload(arguments.get(3), node.config.command_bytes.get())?,
+    };
     dump.deadline_ms = match (ttl_ms, is_absolute) {
         (0, _) => None,
         (at_ms, true) => Some(at_ms),
@@ -248,12 +323,20 @@ fn object(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) ->
     let sub = arguments.word(1);
     match (sub.as_str(), arguments.len()) {
         ("ENCODING" | "REFCOUNT" | "IDLETIME" | "FREQ", 3) => {
+            let (policy, used) = (
+                node.config.eviction(),
+                node.use_of(arguments.get(2)).min(node.started.elapsed().as_millis() as u64 + 255),
+            );
             read(session, node, arguments.get(2), Read::All, move |found| {
                 let Some(dump) = Dump::of(&found) else { return Reply::Null };
                 match sub.as_str() {
                     "ENCODING" => Reply::copied(dump.contents.encoding().as_bytes()),
                     "REFCOUNT" => Reply::Integer(1),
-                    "IDLETIME" => Reply::Integer(0),
+                    "IDLETIME" if policy.is_lfu() => Reply::error(
+                        "ERR An LFU maxmemory policy is selected, idle time not tracked. Please note that when switching between policies at runtime LRU and LFU data will take some time to adjust.",
+                    ),
+                    "IDLETIME" => Reply::Integer((used / 1_000) as i64),
+                    _ if policy.is_lfu() => Reply::Integer(used as i64),
                     _ => Reply::error(
                         "ERR An LFU maxmemory policy is not selected, access frequency not tracked. Please note that when switching between policies at runtime LRU and LFU data will take some time to adjust.",
                     ),

@@ -8,7 +8,7 @@ use crate::command::requests::read;
 use crate::command::spec::events;
 use crate::command::spec::events::Events;
 use crate::command::spec::flags::Flags;
-use crate::command::spec::{Command, ONE_KEY, READ_FAST, REMOVE_FAST, WRITE_FAST, on_connection, on_coordinator};
+use crate::command::spec::{Command, ONE_KEY, READ_FAST, REMOVE_FAST, on_connection, on_coordinator};
 use crate::node::Node;
 use crate::request::arguments::Arguments;
 use crate::request::error::{Done, Refused};
@@ -20,19 +20,19 @@ use crate::resp::Reply;
 const GROUP: &str = "generic";
 
 pub(crate) static COMMANDS: &[Command] = &[
-    on_coordinator("EXPIRE", -3, WRITE_FAST, ONE_KEY, GROUP, "Sets a key's TTL in seconds.", expire)
+    on_coordinator("EXPIRE", -3, REMOVE_FAST, ONE_KEY, GROUP, "Sets a key's TTL in seconds.", expire)
         .with(Flags::SETS_TTL)
         .notifies(Events::Custom(events::expire)),
-    on_coordinator("PEXPIRE", -3, WRITE_FAST, ONE_KEY, GROUP, "Sets a key's TTL in milliseconds.", pexpire)
+    on_coordinator("PEXPIRE", -3, REMOVE_FAST, ONE_KEY, GROUP, "Sets a key's TTL in milliseconds.", pexpire)
         .with(Flags::SETS_TTL)
         .notifies(Events::Custom(events::expire)),
-    on_coordinator("EXPIREAT", -3, WRITE_FAST, ONE_KEY, GROUP, "Expires a key at a Unix time in seconds.", expireat)
+    on_coordinator("EXPIREAT", -3, REMOVE_FAST, ONE_KEY, GROUP, "Expires a key at a Unix time in seconds.", expireat)
         .with(Flags::SETS_TTL)
         .notifies(Events::Custom(events::expire)),
     on_coordinator(
         "PEXPIREAT",
         -3,
-        WRITE_FAST,
+        REMOVE_FAST,
         ONE_KEY,
         GROUP,
         "Expires a key at a Unix time in milliseconds.",
@@ -43,9 +43,11 @@ pub(crate) static COMMANDS: &[Command] = &[
     on_coordinator("PERSIST", 2, REMOVE_FAST, ONE_KEY, GROUP, "Removes a key's TTL.", persist)
         .with(Flags::IDEMPOTENT)
         .notifies(Events::IfPositive("persist")),
-    on_connection("TTL", 2, READ_FAST, ONE_KEY, GROUP, "Returns a key's TTL in seconds.", ttl),
-    on_connection("PTTL", 2, READ_FAST, ONE_KEY, GROUP, "Returns a key's TTL in milliseconds.", pttl),
-    on_connection("EXPIRETIME", 2, READ_FAST, ONE_KEY, GROUP, "Returns the expiry time in Unix seconds.", expiretime),
+    on_connection("TTL", 2, READ_FAST, ONE_KEY, GROUP, "Returns a key's TTL in seconds.", ttl).with(Flags::NO_TOUCH),
+    on_connection("PTTL", 2, READ_FAST, ONE_KEY, GROUP, "Returns a key's TTL in milliseconds.", pttl)
+        .with(Flags::NO_TOUCH),
+    on_connection("EXPIRETIME", 2, READ_FAST, ONE_KEY, GROUP, "Returns the expiry time in Unix seconds.", expiretime)
+        .with(Flags::NO_TOUCH),
     on_connection(
         "PEXPIRETIME",
         2,
@@ -54,7 +56,8 @@ pub(crate) static COMMANDS: &[Command] = &[
         GROUP,
         "Returns the expiry time in Unix milliseconds.",
         pexpiretime,
-    ),
+    )
+    .with(Flags::NO_TOUCH),
 ];
 
 /// The unit and origin of an expiry time that a client gives.
@@ -96,7 +99,7 @@ impl Deadline {
         Ok(u64::try_from(at_ms).unwrap_or(0))
     }
 
-    fn to_ms(self, number: i64, now_ms: u64) -> Option<i64> {
+    pub(crate) fn to_ms(self, number: i64, now_ms: u64) -> Option<i64> {
         let now_ms = i64::try_from(now_ms).ok()?;
         match self {
             Deadline::Seconds => number.checked_mul(1_000)?.checked_add(now_ms),
@@ -144,24 +147,48 @@ fn pexpireat(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, _: &Arc<Node>) 
     end(arguments, keys, Deadline::AtMilli, "pexpireat")
 }
 
-fn end(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, unit: Deadline, command: &str) -> Done {
-    let number = arguments.integer(2)?;
-    let (mut absent_only, mut present_only, mut later_only, mut earlier_only) = (false, false, false, false);
-    for at in 3..arguments.len() {
-        match arguments.word(at).as_str() {
-            "NX" => absent_only = true,
-            "XX" => present_only = true,
-            "GT" => later_only = true,
-            "LT" => earlier_only = true,
-            _ => return Err(Reply::error(format!("ERR Unsupported option {}", arguments.text(at))).into()),
+/// The options `NX`, `XX`, `GT` and `LT`.
+#[derive(Default)]
+pub(super) struct TtlCondition {
+    absent_only: bool,
+    present_only: bool,
+    later_only: bool,
+    earlier_only: bool,
+}
+
+impl TtlCondition {
+    pub(super) fn parse(arguments: &Arguments<'_>, places: std::ops::Range<usize>) -> Result<Self, Reply> {
+        let mut it = Self::default();
+        for at in places {
+            match arguments.word(at).as_str() {
+                "NX" => it.absent_only = true,
+                "XX" => it.present_only = true,
+                "GT" => it.later_only = true,
+                "LT" => it.earlier_only = true,
+                _ => return Err(Reply::error(format!("ERR Unsupported option {}", arguments.text(at)))),
+            }
+        }
+        if it.absent_only && (it.present_only || it.later_only || it.earlier_only) {
+            return Err(Reply::error("ERR NX and XX, GT or LT options at the same time are not compatible"));
+        }
+        if it.later_only && it.earlier_only {
+            return Err(Reply::error("ERR GT and LT options at the same time are not compatible"));
+        }
+        Ok(it)
+    }
+
+    /// Returns whether an expiry time may replace the current one. Without a TTL, that counts as the latest.
+    pub(super) fn holds(&self, current_ms: Option<u64>, at_ms: u64) -> bool {
+        match current_ms {
+            None => !self.present_only && !self.later_only,
+            Some(ms) => !self.absent_only && (!self.later_only || at_ms > ms) && (!self.earlier_only || at_ms < ms),
         }
     }
-    if absent_only && (present_only || later_only || earlier_only) {
-        return Err(Reply::error("ERR NX and XX, GT or LT options at the same time are not compatible").into());
-    }
-    if later_only && earlier_only {
-        return Err(Reply::error("ERR GT and LT options at the same time are not compatible").into());
-    }
+}
+
+fn end(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, unit: Deadline, command: &str) -> Done {
+    let number = arguments.integer(2)?;
+    let condition = TtlCondition::parse(arguments, 3..arguments.len())?;
     let invalid = || Reply::error(format!("ERR invalid expire time in '{command}' command"));
     let at_ms = unit.to_ms(number, keys.now_ms()).ok_or_else(invalid)?;
     let key = arguments.get(1);
@@ -169,15 +196,7 @@ fn end(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, unit: Deadline, comma
         return Ok(Reply::Integer(0));
     }
     let at_ms = u64::try_from(at_ms).unwrap_or(0);
-    let now_ends_ms = deadline_of(keys, key)?;
-    // A key without a TTL counts as expiring last.
-    let is_later = now_ends_ms.is_some_and(|ends_ms| at_ms > ends_ms);
-    let is_earlier = now_ends_ms.is_none_or(|ends_ms| at_ms < ends_ms);
-    let refuses = absent_only && now_ends_ms.is_some()
-        || present_only && now_ends_ms.is_none()
-        || later_only && !is_later
-        || earlier_only && !is_earlier;
-    if refuses {
+    if !condition.holds(deadline_of(keys, key)?, at_ms) {
         return Ok(Reply::Integer(0));
     }
     if at_ms <= keys.now_ms() {

@@ -2,16 +2,18 @@
 
 use std::sync::Arc;
 
-use replica::{Answer, CellKind, KeyHash, Operation, PartitionId, Read, Request, Write};
+use replica::{
+    Answer, ByteString, Capabilities, CellKind, KeyHash, Namespace, Operation, PartitionId, Read, Request, Write,
+};
 
 use crate::acl::Access;
 use crate::command::data::key_pages;
 use crate::command::limits::check_name;
-use crate::command::requests::{everywhere, note_all, notify_misses, read, request};
+use crate::command::requests::{everywhere, note_all, notify_misses, of_partition, read, request};
 use crate::command::spec::access::KeyAccess;
 use crate::command::spec::flags::Flags;
 use crate::command::spec::{
-    ALL, ALL_KEYS, Command, IN_TURN, NO_KEYS, ONE_KEY, READ_FAST, REMOVE, REMOVE_FAST, REMOVE_IN_TURN, on_connection,
+    ALL, ALL_KEYS, ANYWHERE, Command, IN_TURN, NO_KEYS, ONE_KEY, READ_FAST, REMOVE, REMOVE_FAST, on_connection,
 };
 use crate::glob;
 use crate::keyspace::merge_report::type_name;
@@ -39,35 +41,56 @@ const PLACE_BITS: u32 = HASH_BITS - KeyHash::PAGE_BITS;
 const GROUP: &str = "generic";
 /// The flags of a command that reads all keys.
 const READ_ALL: &[&str] = &["readonly", IN_TURN, ALL];
+const REMOVE_ALL: &[&str] = &["write", IN_TURN, ALL];
 
 pub(crate) static COMMANDS: &[Command] = &[
     on_connection("DEL", -2, REMOVE, ALL_KEYS, GROUP, "Removes keys; a concurrent write survives.", del)
         .with(Flags::IDEMPOTENT),
     on_connection("UNLINK", -2, REMOVE_FAST, ALL_KEYS, GROUP, "Removes keys, like DEL.", del).with(Flags::IDEMPOTENT),
     on_connection("EXISTS", -2, READ_FAST, ALL_KEYS, GROUP, "Returns how many of the keys exist.", exists)
+        .with(Flags::NO_TOUCH)
         .access(KeyAccess::All(Access::NONE)),
-    on_connection("TOUCH", -2, READ_FAST, ALL_KEYS, GROUP, "Returns how many of the keys exist.", exists)
+    on_connection("TOUCH", -2, READ_FAST, ALL_KEYS, GROUP, "Marks keys as used, and returns how many exist.", exists)
         .access(KeyAccess::All(Access::NONE)),
     on_connection("TYPE", 2, READ_FAST, ONE_KEY, GROUP, "Returns the type of a key.", kind)
+        .with(Flags::NO_TOUCH)
         .access(KeyAccess::All(Access::NONE)),
     on_connection("SCAN", -2, READ_ALL, NO_KEYS, GROUP, "Returns a page of keys; any node takes the cursor.", scan),
     on_connection("KEYS", 2, READ_ALL, NO_KEYS, GROUP, "Returns all keys that match a pattern.", keys_like)
         .categories(&["keyspace", "read", "dangerous", "slow"]),
     on_connection("RANDOMKEY", 1, READ_ALL, NO_KEYS, GROUP, "Returns a random key.", randomkey),
-    on_connection("DBSIZE", 1, READ_ALL, NO_KEYS, "server", "Returns the number of keys in the cluster.", dbsize)
+    on_connection("DBSIZE", 1, READ_ALL, NO_KEYS, "server", "Returns the number of keys in the database.", dbsize)
         .categories(&["keyspace", "read", "fast"]),
     on_connection(
         "FLUSHALL",
         -1,
-        REMOVE_IN_TURN,
+        REMOVE_ALL,
         NO_KEYS,
         "server",
-        "Removes all keys of the cluster; concurrent writes survive.",
+        "Removes the keys of all databases; concurrent writes survive.",
         flushall,
     )
     .categories(&["keyspace", "write", "dangerous", "slow"]),
-    on_connection("FLUSHDB", -1, REMOVE_IN_TURN, NO_KEYS, "server", "Removes all keys, like FLUSHALL.", flushall)
-        .categories(&["keyspace", "write", "dangerous", "slow"]),
+    on_connection(
+        "FLUSHDB",
+        -1,
+        REMOVE_ALL,
+        NO_KEYS,
+        "server",
+        "Removes the keys of the database; concurrent writes survive.",
+        flushdb,
+    )
+    .categories(&["keyspace", "write", "dangerous", "slow"]),
+    on_connection(
+        "SWAPDB",
+        3,
+        &["write", "fast", ANYWHERE],
+        NO_KEYS,
+        "server",
+        "Is refused: it cannot be replicated.",
+        swapdb,
+    )
+    .categories(&["keyspace", "write", "dangerous", "fast"]),
 ];
 
 fn for_each_key(
@@ -112,19 +135,35 @@ fn kind(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> S
 }
 
 fn dbsize(_: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
-    Step::ask_all(everywhere(session, node, &Operation::Count), |answers, node| {
-        first_refusal(&answers, node).unwrap_or_else(|| Reply::Integer(counted(&answers) as i64))
+    let database = session.database;
+    Step::ask_all(everywhere(session, node, &census(false, node)), move |answers, node| {
+        let keys: u64 = answers.iter().map(|answer| counted_in(database, answer)).sum();
+        first_refusal(&answers, node).unwrap_or(Reply::Integer(keys as i64))
     })
 }
 
-/// The sum of counts.
-pub(crate) fn counted(answers: &[Answer]) -> u64 {
-    answers.iter().map(|answer| if let Answer::Count(count, _) = answer { *count } else { 0 }).sum()
+/// Returns the operation that counts the keys of each database.
+pub(crate) fn census(with_ttls: bool, node: &Node) -> Operation {
+    if node.peers.all_have(Capabilities::NAMESPACES) { Operation::Census { with_ttls } } else { Operation::Count }
+}
+
+fn counted_in(database: Namespace, census: &Answer) -> u64 {
+    census.census().find(|(of, _)| *of == database).map_or(0, |(_, count)| count.keys)
+}
+
+/// Keeps the keys of one database in a page, and gives them their own names.
+fn keys_in(database: Namespace, page: Vec<(ByteString, CellKind)>) -> impl Iterator<Item = (Vec<u8>, CellKind)> {
+    page.into_iter().filter_map(move |(ByteString(mut name), kind)| {
+        let (of, key) = Namespace::split(&name);
+        name.drain(..name.len() - key.len());
+        (of == database).then_some((name, kind))
+    })
 }
 
 fn keys_like(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
     let first = Operation::Scan { from: KeyHash(0), count_keys: LISTED_KEYS, conflicts_only: false };
     let listing = Listing {
+        database: session.database,
         pattern: arguments.get(1).to_vec(),
         pages: everywhere(session, node, &first),
         found: Vec::new(),
@@ -135,6 +174,7 @@ fn keys_like(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>)
 
 /// `KEYS` in progress. It reads a few pages at a time, and keeps only the keys that match.
 struct Listing {
+    database: Namespace,
     pattern: Vec<u8>,
     /// The pages that are yet to be read.
     pages: Vec<Request>,
@@ -161,8 +201,8 @@ impl Listing {
 
     fn take(&mut self, page: Request, answer: Answer, node: &Node) -> Result<(), Reply> {
         let Answer::Page(keys, next, _) = answer else { return Err(refusal(&answer, node)) };
-        let matching = keys.into_iter().filter(|(key, _)| glob::matches(&self.pattern, &key.0));
-        self.found.push(self.budget.collect(matching.map(|(key, _)| Reply::bulk(key.0)), Reply::size_bytes)?);
+        let matching = keys_in(self.database, keys).filter(|(key, _)| glob::matches(&self.pattern, key));
+        self.found.push(self.budget.collect(matching.map(|(key, _)| Reply::bulk(key)), Reply::size_bytes)?);
         let rest = next.map(|from| Operation::Scan { from, count_keys: LISTED_KEYS, conflicts_only: false });
         self.pages.extend(rest.map(|operation| Request { operation, ..page }));
         Ok(())
@@ -170,60 +210,97 @@ impl Listing {
 }
 
 fn randomkey(_: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
-    let template = request(session, node, b"", Operation::Count);
+    let (template, database) = (of_partition(session, node, Operation::Count), session.database);
     Step::Ask(
-        everywhere(session, node, &Operation::Count),
+        everywhere(session, node, &census(false, node)),
         Box::new(move |answers, node| {
             if let Some(refused) = first_refusal(&answers, node) {
                 return refused.into();
             }
-            let counts = answers.iter().map(|answer| counted(std::slice::from_ref(answer)));
-            some_key(PartitionId::all().zip(counts).filter(|(_, count)| *count > 0).collect(), template)
+            let counts = answers.iter().map(|answer| counted_in(database, answer));
+            let counts = PartitionId::all().zip(counts).filter(|(_, count)| *count > 0).collect();
+            Draw { counts, template, database }.partition()
         }),
     )
 }
 
-/// Picks a partition weighted by its key count, then a key from a random page. Tries another partition if all the
-/// counted keys have expired.
-fn some_key(mut counts: Vec<(PartitionId, u64)>, template: Request) -> Step {
-    let all: u64 = counts.iter().map(|(_, count)| count).sum();
-    let mut at = if all == 0 { return Reply::Null.into() } else { fastrand::u64(..all) };
-    let chosen = counts.iter().position(|(_, count)| match at.checked_sub(*count) {
-        Some(rest) => {
-            at = rest;
-            false
-        }
-        None => true,
-    });
-    let Some(chosen) = chosen else { return Reply::Null.into() };
-    let (partition, _) = counts.swap_remove(chosen);
-    let page = |from: u64| {
-        let operation = Operation::Scan { from: KeyHash(from), count_keys: 16, conflicts_only: false };
-        Request { partition, operation, ..template.clone() }
-    };
-    // Read from a random position, and from the start in case nothing follows it.
-    let pages = vec![page(fastrand::u64(..1 << HASH_BITS)), page(0)];
-    Step::Ask(
-        pages,
-        Box::new(move |answers, node| {
-            if let Some(refused) = first_refusal(&answers, node) {
-                return refused.into();
+/// `RANDOMKEY` in progress.
+struct Draw {
+    /// The partitions that have not been tried, with their numbers of keys.
+    counts: Vec<(PartitionId, u64)>,
+    template: Request,
+    database: Namespace,
+}
+
+impl Draw {
+    /// Picks a partition, weighted by its number of keys.
+    fn partition(mut self) -> Step {
+        let mut at = fastrand::u64(..self.counts.iter().map(|(_, count)| count).sum::<u64>().max(1));
+        let chosen = self.counts.iter().position(|(_, count)| at.checked_sub(*count).map(|rest| at = rest).is_none());
+        let Some(chosen) = chosen else { return Reply::Null.into() };
+        self.template.partition = self.counts.swap_remove(chosen).0;
+        self.key(KeyHash(fastrand::u64(..1 << HASH_BITS)), 16, false)
+    }
+
+    /// Picks a key from the next page that has any. Tries another partition if all the counted keys have expired.
+    fn key(self, from: KeyHash, count_keys: u32, has_wrapped: bool) -> Step {
+        let operation = Operation::Scan { from, count_keys, conflicts_only: false };
+        Step::ask_one(Request { operation, ..self.template.clone() }, move |answer, node| {
+            let Answer::Page(page, next, _) = answer else { return refusal(&answer, node).into() };
+            match (fastrand::choice(keys_in(self.database, page).collect::<Vec<_>>()), next) {
+                (Some((key, _)), _) => Reply::bulk(key).into(),
+                (None, Some(next)) => self.key(next, LISTED_KEYS.min(count_keys * 4), has_wrapped),
+                (None, None) if has_wrapped => self.partition(),
+                (None, None) => self.key(KeyHash(0), count_keys, true),
             }
-            let pages =
-                answers.iter().filter_map(|answer| if let Answer::Page(keys, ..) = answer { Some(keys) } else { None });
-            match pages.into_iter().find(|keys| !keys.is_empty()) {
-                Some(page) => Reply::bulk(page[fastrand::usize(..page.len())].0.0.clone()).into(),
-                None => some_key(counts, template),
-            }
-        }),
-    )
+        })
+    }
+}
+
+fn swapdb(_: &Arguments<'_>, _: &mut Session, _: &Arc<Node>) -> Step {
+    Reply::error("ERR SWAPDB is not supported: a swap cannot be merged with concurrent writes; use MOVE or COPY .. DB")
+        .into()
 }
 
 fn flushall(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
+    flush(Write::Clear, arguments, session, node)
+}
+
+fn flushdb(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
+    if node.peers.all_have(Capabilities::NAMESPACES) || session.database != Namespace::default() {
+        return flush(Write::ClearNamespace(session.database), arguments, session, node);
+    }
+    // A node of an earlier release can only clear all databases, so the others must be empty. Only a node that was
+    // downgraded can meet keys there.
+    let mut own = everywhere(session, node, &Operation::Census { with_ttls: false });
+    own.retain(|request| node.view().coordinator(request.partition) == Some(node.id));
+    let all = flush(Write::Clear, arguments, session, node);
+    Step::Ask(
+        own,
+        Box::new(|answers, node| {
+            let has_others = answers.iter().flat_map(Answer::census).any(|(of, _)| of != Namespace::default());
+            let refused = node.require(Capabilities::NAMESPACES, "cannot flush a single database").err();
+            refused.filter(|_| has_others).map_or(all, Step::Reply)
+        }),
+    )
+}
+
+/// Tells tracking clients of a flush when it is dropped.
+struct Flushing(Arc<Node>);
+
+impl Drop for Flushing {
+    fn drop(&mut self) {
+        self.0.tracking.end_flush();
+    }
+}
+
+fn flush(write: Write, arguments: &Arguments<'_>, session: &Session, node: &Arc<Node>) -> Step {
     if arguments.len() > 2 || arguments.len() == 2 && !arguments.is(1, "ASYNC") && !arguments.is(1, "SYNC") {
         return Reply::syntax_error().into();
     }
-    clear(everywhere(session, node, &Operation::Write(Write::Clear)), 1)
+    node.tracking.begin_flush();
+    let flushing = Flushing(Arc::clone(node));
+    clear(everywhere(session, node, &Operation::Write(write)), 1).at_the_end(|| drop(flushing))
 }
 
 /// Clears a few partitions per round. If all were sent at once, the last requests would time out.
@@ -250,13 +327,14 @@ pub(crate) enum Listed {
     Present,
     /// Those with siblings or several types.
     Conflicts,
-    /// The present ones, and streams that have consumer groups but no entries.
+    /// The present ones, and streams of an earlier release that have consumer groups but no entries.
     All,
 }
 
 /// A scan over the partitions. The cursor is one decimal number that holds a partition and a position in it.
 pub(crate) struct Walk {
     pub(crate) from: u64,
+    database: Namespace,
     /// The number of partitions that can hold keys.
     partitions: u16,
     pattern: Option<Vec<u8>>,
@@ -267,20 +345,34 @@ pub(crate) struct Walk {
 }
 
 fn scan(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
-    match Walk::parse(arguments, Listed::Present, node) {
-        Ok(walk) => walk.step(1, request(session, node, b"", Operation::Count)),
+    match Walk::parse(arguments, Listed::Present, session, node) {
+        Ok(walk) => walk.step(1, of_partition(session, node, Operation::Count)),
         Err(refused) => refused.into(),
     }
 }
 
 impl Walk {
     /// From `cursor [MATCH pattern] [COUNT n] [TYPE t]`.
-    pub(crate) fn parse(arguments: &Arguments<'_>, listed: Listed, node: &Node) -> Result<Self, Reply> {
+    pub(crate) fn parse(
+        arguments: &Arguments<'_>,
+        listed: Listed,
+        session: &Session,
+        node: &Node,
+    ) -> Result<Self, Reply> {
         let from = std::str::from_utf8(arguments.get(1)).ok().and_then(|text| text.parse().ok());
         let from =
             from.filter(|from| partition_at(*from).is_some()).ok_or_else(|| Reply::error("ERR invalid cursor"))?;
         let partitions = node.slots.partitions();
-        let mut walk = Self { from, partitions, pattern: None, kind: None, count: 10, listed, found: Vec::new() };
+        let mut walk = Self {
+            from,
+            database: session.database,
+            partitions,
+            pattern: None,
+            kind: None,
+            count: 10,
+            listed,
+            found: Vec::new(),
+        };
         for at in (2..arguments.len()).step_by(2) {
             if at + 1 >= arguments.len() {
                 return Err(Reply::syntax_error());
@@ -354,11 +446,11 @@ impl Walk {
         partition_at(self.from).filter(|partition| partition.number() < self.partitions)
     }
 
-    fn take(&mut self, keys: Vec<(replica::ByteString, CellKind)>) {
-        for (key, kind) in keys {
-            let matches = self.pattern.as_ref().is_none_or(|pattern| glob::matches(pattern, &key.0));
+    fn take(&mut self, keys: Vec<(ByteString, CellKind)>) {
+        for (key, kind) in keys_in(self.database, keys) {
+            let matches = self.pattern.as_ref().is_none_or(|pattern| glob::matches(pattern, &key));
             if matches && self.kind.as_ref().is_none_or(|wanted| wanted == type_name(kind)) {
-                self.found.push(key.0);
+                self.found.push(key);
             }
         }
     }

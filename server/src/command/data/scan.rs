@@ -40,7 +40,11 @@ impl Collection {
     }
 }
 
-/// `key cursor [MATCH pattern] [COUNT n] [NOVALUES]`
+/// The options that leave out the values, each with its type and command.
+const BARE: [(&str, Collection, &str); 2] =
+    [("NOVALUES", Collection::Hash, "HSCAN"), ("NOSCORES", Collection::Sorted, "ZSCAN")];
+
+/// `key cursor [MATCH pattern] [COUNT n] [NOVALUES | NOSCORES]`
 pub(crate) fn scan(arguments: &Arguments<'_>, session: &Session, node: &Arc<Node>, of: Collection) -> Step {
     let cursor = std::str::from_utf8(arguments.get(2)).ok().and_then(|text| text.parse::<u64>().ok());
     let Some(cursor) = cursor else { return Reply::error("ERR invalid cursor").into() };
@@ -55,7 +59,10 @@ pub(crate) fn scan(arguments: &Arguments<'_>, session: &Session, node: &Arc<Node
                 Ok(number) if number > 0 => count = number.min(1_000_000) as u32,
                 _ => return Reply::syntax_error().into(),
             }
-        } else if arguments.is(at, "NOVALUES") && of == Collection::Hash {
+        } else if let Some((word, fits, command)) = BARE.iter().find(|(word, ..)| arguments.is(at, word)) {
+            if of != *fits {
+                return Reply::error(format!("ERR {word} option can only be used in {command}")).into();
+            }
             with_values = false;
             at -= 1;
         } else {

@@ -31,7 +31,7 @@ pub(crate) static COMMANDS: &[Command] = &[
         WRITE_IN_TURN,
         ONE_KEY,
         "generic",
-        "Sorts a list, set or sorted set, and returns or stores the result; not atomic.",
+        "Sorts a list, set or sorted set, and returns or stores the result; not atomic in a cluster.",
         sort,
     )
     .with(Flags::MOVABLE_KEYS)
@@ -81,7 +81,7 @@ impl Pattern {
         let key = [&name[..star], element, &name[star + 1..]].concat();
         check_name(node, &key).ok()?;
         let read = Read::Cells(vec![Self::cell(field.as_deref())]);
-        Some(request_with(asker.quorums, node, &key, Operation::Read(read)))
+        Some(request_with(asker.scope, node, &key, Operation::Read(read)))
     }
 
     /// The memory that the pattern takes for one element, before any value is read.
@@ -239,7 +239,7 @@ fn run(arguments: &Arguments<'_>, session: &Session, node: &Arc<Node>, may_store
     if let Err(refused) = named {
         return refused.into();
     }
-    let all = request_with(session.quorums, node, key, Operation::Read(Read::All));
+    let all = request_with(session.scope(), node, key, Operation::Read(Read::All));
     Step::ask_one(all, move |answer, node| match answer {
         Answer::Found(found) => match elements(&found) {
             Some(mut elements) => {

@@ -18,7 +18,7 @@ use tokio::time::{Instant, timeout_at};
 
 use crate::acl::Access;
 use crate::command::data::blocking::{AGAIN, OWNER_POLL_INTERVAL, sees_all};
-use crate::command::data::streams::writes::{xadd, xdel, xtrim};
+use crate::command::data::streams::writes::{xadd, xdel, xsetid, xtrim};
 use crate::command::limits::check_name;
 use crate::command::requests::{read_kind, request, request_with};
 use crate::command::spec::access::KeyAccess;
@@ -29,12 +29,13 @@ use crate::command::spec::{
     Command, IN_TURN, KeySpec, ONE_KEY, READ_FAST, READ_IN_TURN, REMOVE, REMOVE_FAST, WRITE_FAST, on_connection,
     on_coordinator,
 };
-use crate::keyspace::quorums::Quorums;
+use crate::keyspace::stream::group;
+use crate::keyspace::stream::state::{self, Stream};
 use crate::keyspace::stream::{EntryId, unpack};
 use crate::node::Node;
 use crate::request::arguments::Arguments;
 use crate::request::error::{Refused, refusal};
-use crate::request::session::Session;
+use crate::request::session::{Scope, Session};
 use crate::request::session_clock::Seen;
 use crate::request::step::Step;
 use crate::request::values::of_kind;
@@ -60,6 +61,8 @@ pub(crate) static COMMANDS: &[Command] = &[
         .notifies(Events::IfPositive("xtrim")),
     on_coordinator("XDEL", -3, REMOVE_FAST, ONE_KEY, GROUP, "Removes entries by id.", xdel)
         .notifies(Events::IfPositive("xdel")),
+    on_coordinator("XSETID", -3, WRITE_FAST, ONE_KEY, GROUP, "Sets a stream's last id and counters.", xsetid)
+        .notifies(Events::Always("xsetid")),
     on_connection("XLEN", 2, READ_FAST, ONE_KEY, GROUP, "Returns the number of entries.", xlen)
         .access(KeyAccess::All(Access::NONE)),
     on_connection("XRANGE", -4, READ_IN_TURN, ONE_KEY, GROUP, "Returns the entries in a range of ids.", xrange),
@@ -113,29 +116,48 @@ fn entries(found: &Found) -> impl DoubleEndedIterator<Item = (EntryId, &CellStat
     all.into_iter()
 }
 
-fn length(keys: &Keys<'_, '_>, key: &[u8]) -> Result<u64, Refused> {
-    Ok(of_kind(keys, key, CellKind::Entry, &Read::Summary)?.counts.of(CellKind::Entry))
+/// Fails if the key has another type.
+fn check_kind(keys: &Keys<'_, '_>, key: &[u8]) -> Result<(), Refused> {
+    of_kind(keys, key, CellKind::Entry, &Read::Summary).map(drop)
 }
 
-fn last_id(keys: &Keys<'_, '_>, key: &[u8]) -> Result<Option<EntryId>, Refused> {
-    let mut last = None;
-    keys.walk(key, CellKind::Entry, Start::Last, &mut |name, _| {
-        last = EntryId::from_name(name);
+/// Reads a stream's length and state. One that an earlier release has emptied exists if it has groups, and its last id is
+/// the last that they have read.
+fn stream(keys: &Keys<'_, '_>, key: &[u8]) -> Result<Stream, Refused> {
+    let mut stream = Stream::of(&of_kind(keys, key, CellKind::Entry, &state::last_cells())?);
+    if !stream.exists {
+        let last = group::groups(key, keys)?.into_iter().map(|(_, progress)| progress.last).max();
+        (stream.exists, stream.state.last) = (last.is_some(), last.unwrap_or(EntryId::MIN));
+    }
+    Ok(stream)
+}
+
+/// Returns whether every node knows the cell of a stream's state.
+fn keeps_state(node: &Node) -> bool {
+    node.peers.all_have(replica::Capabilities::STREAM_STATE)
+}
+
+/// Returns the id of the first entry, or `0-0`.
+fn first_id(keys: &Keys<'_, '_>, key: &[u8]) -> Result<EntryId, Refused> {
+    let mut first = None;
+    keys.walk(key, CellKind::Entry, Start::First, &mut |name, _| {
+        first = EntryId::from_name(name);
         ControlFlow::Break(())
     })?;
-    Ok(last)
+    Ok(first.unwrap_or(EntryId::MIN))
 }
 
 fn xlen(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
-    read_kind(session, node, arguments.get(1), Read::Summary, CellKind::Entry, |found| {
-        Reply::Integer(found.counts.of(CellKind::Entry) as i64)
+    let last = Read::Before { kind: CellKind::Entry, name: None, count: 1 };
+    read_kind(session, node, arguments.get(1), last, CellKind::Entry, |found| {
+        Reply::Integer(Stream::of(&found).length as i64)
     })
 }
 
 /// Entries between two ids, both included, one page after the other.
 struct Ranging {
     key: Vec<u8>,
-    quorums: Quorums,
+    scope: Scope,
     from: EntryId,
     upto: EntryId,
     is_back: bool,
@@ -152,11 +174,11 @@ impl Ranging {
         let count = u32::try_from(self.wanted).unwrap_or(u32::MAX).min(PAGE_ENTRIES);
         let name = |id: Option<EntryId>| id.map(EntryId::name);
         let read = if self.is_back {
-            Read::Before { kind: CellKind::Entry, name: name(self.upto.next()), count }
+            Read::Before { kind: CellKind::Entry, name: name(self.upto.next()).or(Some(state::NAME.into())), count }
         } else {
             Read::After { kind: CellKind::Entry, name: name(self.from.previous()), count }
         };
-        let asked = request_with(self.quorums, node, &self.key, Operation::Read(read));
+        let asked = request_with(self.scope, node, &self.key, Operation::Read(read));
         Step::ask_one(asked, move |answer, node| {
             let found = match answer {
                 Answer::Found(found) if found.kind.is_none_or(|kind| kind == CellKind::Entry) => found,
@@ -215,7 +237,7 @@ fn range(arguments: &Arguments<'_>, session: &Session, node: &Arc<Node>, is_back
             _ => Reply::Array(Vec::new()),
         }));
     }
-    Ok(Ranging { key, quorums: session.quorums, from, upto, is_back, wanted, shown: Vec::new() }.ask(node))
+    Ok(Ranging { key, scope: session.scope(), from, upto, is_back, wanted, shown: Vec::new() }.ask(node))
 }
 
 /// Parses `-`, `+`, an id, or an exclusive `(id`. An id without a sequence number gets `seq`: the lowest for a start,
@@ -233,34 +255,43 @@ fn bound(text: &[u8], seq: u64) -> Result<EntryId, Refused> {
     }
 }
 
-/// A stream, and the id to read after. `None` stands for `$`, its last id.
-type From = (Vec<u8>, Option<EntryId>);
+/// The position from which `XREAD` reads a stream.
+#[derive(Clone, Copy)]
+enum Position {
+    After(EntryId),
+    /// `$`
+    End,
+    /// `+`
+    LastEntry,
+}
+
+/// A stream with its position.
+type From = (Vec<u8>, Position);
 
 /// The arguments of an `XREAD`.
 struct Reading {
     streams: Vec<From>,
     count: u32,
-    quorums: Quorums,
+    scope: Scope,
 }
 
 impl Awaited for Reading {
     fn keys(&self) -> Vec<Vec<u8>> {
-        self.streams.iter().map(|(key, _)| key.clone()).collect()
+        self.streams.iter().map(|(key, _)| self.scope.database.stored(key).into_owned()).collect()
     }
 
     fn requests(&self, node: &Node) -> Vec<Request> {
         let request = |(key, id): &From| {
-            let kind = CellKind::Entry;
             let read = match id {
-                Some(id) => Read::After { kind, name: Some(id.name()), count: self.count },
-                None => Read::Before { kind, name: None, count: 1 },
+                Position::After(id) => Read::After { kind: CellKind::Entry, name: Some(id.name()), count: self.count },
+                Position::End | Position::LastEntry => state::last_cells(),
             };
-            request_with(self.quorums, node, key, Operation::Read(read))
+            request_with(self.scope, node, key, Operation::Read(read))
         };
         self.streams.iter().map(request).collect()
     }
 
-    /// Also resolves each `$` to the stream's current last id.
+    /// Also resolves each `$` and `+` to the stream's current last id.
     fn take(&mut self, answers: &[Answer], node: &Node) -> Result<Vec<(Reply, Reply)>, Reply> {
         let mut read = Vec::new();
         for ((key, id), answer) in self.streams.iter_mut().zip(answers) {
@@ -269,11 +300,15 @@ impl Awaited for Reading {
                 Answer::Found(_) => return Err(Reply::wrong_type()),
                 other => return Err(refusal(other, node)),
             };
-            if id.is_none() {
-                *id = Some(entries(found).next_back().map_or(EntryId::MIN, |(id, _)| id));
-                continue;
+            let wanted = match *id {
+                Position::After(_) => entries(found).collect(),
+                Position::LastEntry => Vec::from_iter(entries(found).next_back()),
+                Position::End => Vec::new(),
+            };
+            if !matches!(id, Position::After(_)) {
+                *id = Position::After(Stream::of(found).state.last);
             }
-            let entries: Vec<Reply> = entries(found).flat_map(|(id, cell)| shown(id, cell)).collect();
+            let entries: Vec<Reply> = wanted.into_iter().flat_map(|(id, cell)| shown(id, cell)).collect();
             if !entries.is_empty() {
                 read.push((Reply::copied(key), Reply::Array(entries)));
             }
@@ -284,7 +319,7 @@ impl Awaited for Reading {
 
 /// Reads that may wait for entries.
 trait Awaited: Sized + 'static {
-    /// Returns the keys of the streams.
+    /// Returns the stored names of the streams.
     fn keys(&self) -> Vec<Vec<u8>>;
 
     /// Returns the requests for one attempt.
@@ -345,7 +380,10 @@ fn streams_after<'a>(arguments: &Arguments<'a>, at: usize) -> Result<Vec<Named<'
         return Err(Reply::syntax_error().into());
     }
     if rest % 2 == 1 {
-        let text = "ERR Unbalanced XREAD list of streams: for each stream key an ID or '$' must be specified.";
+        let (command, new) = if arguments.is(0, "XREAD") { ("xread", '$') } else { ("xreadgroup", '>') };
+        let text = format!(
+            "ERR Unbalanced '{command}' list of streams: for each stream key an ID or '{new}' must be specified."
+        );
         return Err(Reply::error(text).into());
     }
     let (first, count) = (at + 1, rest / 2);
@@ -353,7 +391,7 @@ fn streams_after<'a>(arguments: &Arguments<'a>, at: usize) -> Result<Vec<Named<'
 }
 
 fn reading(arguments: &Arguments<'_>, session: &Session, node: &Node) -> Result<(Reading, Option<u64>), Refused> {
-    let (mut at, mut count, mut block) = (1, PAGE_ENTRIES, None);
+    let (mut at, mut count, mut block) = (1, u32::MAX, None);
     while at < arguments.len() && !arguments.is(at, "STREAMS") {
         if at + 1 >= arguments.len() {
             return Err(Reply::syntax_error().into());
@@ -376,16 +414,17 @@ fn reading(arguments: &Arguments<'_>, session: &Session, node: &Node) -> Result<
     for (key, id) in streams_after(arguments, at)? {
         check_name(node, key)?;
         let id = match id {
-            b"$" => None,
+            b"$" => Position::End,
+            b"+" => Position::LastEntry,
             b">" => {
                 let text = "ERR The > ID can be specified only when calling XREADGROUP using the GROUP <group> <consumer> option.";
                 return Err(Reply::error(text).into());
             }
-            id => Some(EntryId::parse(id, 0).ok_or_else(invalid_id)?),
+            id => Position::After(EntryId::parse(id, 0).ok_or_else(invalid_id)?),
         };
         streams.push((key.to_vec(), id));
     }
-    Ok((Reading { streams, count, quorums: session.quorums }, block))
+    Ok((Reading { streams, count, scope: session.scope() }, block))
 }
 
 async fn wait(

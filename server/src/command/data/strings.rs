@@ -17,7 +17,8 @@ use crate::command::spec::events;
 use crate::command::spec::events::Events;
 use crate::command::spec::flags::Flags;
 use crate::command::spec::{
-    ALL_KEYS, Command, ONE_KEY, PAIRS, READ, READ_FAST, REMOVE_FAST, WRITE, WRITE_FAST, on_connection, on_coordinator,
+    ALL_KEYS, COUNTED_PAIRS, Command, ONE_KEY, PAIRS, READ, READ_FAST, REMOVE_FAST, WRITE, WRITE_FAST, on_connection,
+    on_coordinator,
 };
 use crate::node::Node;
 use crate::request::arguments::{Arguments, parse_float};
@@ -64,7 +65,7 @@ pub(crate) static COMMANDS: &[Command] = &[
         .with(Flags::READS_STRING)
         .with(Flags::NOTIFIES_MISS)
         .access(KeyAccess::All(Access::BOTH)),
-    on_coordinator("GETEX", -2, WRITE_FAST, ONE_KEY, GROUP, "Returns a value and changes its TTL.", getex)
+    on_coordinator("GETEX", -2, REMOVE_FAST, ONE_KEY, GROUP, "Returns a value and changes its TTL.", getex)
         .with(Flags::READS_STRING)
         .with(Flags::NOTIFIES_MISS)
         .access(KeyAccess::All(Access::BOTH))
@@ -75,15 +76,36 @@ pub(crate) static COMMANDS: &[Command] = &[
         READ_FAST,
         ALL_KEYS,
         GROUP,
-        "Returns the values of several keys; not a snapshot across slots.",
+        "Returns the values of several keys; in a cluster, not a snapshot across slots.",
         mget,
     ),
-    on_connection("MSET", -3, WRITE, PAIRS, GROUP, "Sets several keys; not atomic across slots.", mset)
+    on_connection("MSET", -3, WRITE, PAIRS, GROUP, "Sets several keys; in a cluster, not atomic across slots.", mset)
         .with(Flags::IDEMPOTENT)
         .with(Flags::BLIND_WRITE)
         .notifies(Events::Custom(events::mset)),
-    on_coordinator("MSETNX", -3, WRITE, PAIRS, GROUP, "Sets several keys of one slot if none of them exists.", msetnx)
+    on_coordinator("MSETNX", -3, WRITE, PAIRS, GROUP, "Sets several keys if none of them exists.", msetnx)
         .notifies(Events::Custom(events::mset)),
+    on_coordinator(
+        "MSETEX",
+        -4,
+        WRITE,
+        COUNTED_PAIRS,
+        GROUP,
+        "Sets several keys with one TTL; NX or XX applies to all.",
+        msetex,
+    )
+    .notifies(Events::Custom(events::msetex)),
+    on_coordinator(
+        "DELIFEQ",
+        3,
+        REMOVE_FAST,
+        ONE_KEY,
+        GROUP,
+        "Removes a key if the coordinator's value is this one.",
+        delifeq,
+    )
+    .with(Flags::READS_STRING)
+    .access(KeyAccess::All(Access::BOTH)),
     on_connection("STRLEN", 2, READ_FAST, ONE_KEY, GROUP, "Returns the length of a value.", strlen)
         .access(KeyAccess::All(Access::NONE)),
     on_coordinator("APPEND", 3, WRITE_FAST, ONE_KEY, GROUP, "Appends to the coordinator's value.", append)
@@ -122,15 +144,6 @@ pub(crate) static COMMANDS: &[Command] = &[
     .with(Flags::BLIND_WRITE)
     .access(KeyAccess::All(Access::BOTH))
     .notifies(Events::Always("incrbyfloat")),
-    on_connection(
-        "LCS",
-        -3,
-        READ,
-        crate::command::spec::TWO_KEYS,
-        GROUP,
-        "Returns the longest common subsequence of two values.",
-        lcs,
-    ),
 ];
 
 fn get(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
@@ -149,7 +162,7 @@ fn strlen(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) ->
 /// Sends a plain `SET` as one write. With options, it is forwarded to the coordinator.
 fn set(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
     if arguments.len() > 3 {
-        return match SetOptions::parse(arguments) {
+        return match SetOptions::parse(arguments, 3) {
             Ok(_) => call(arguments, session, node),
             Err(refused) => refused.into(),
         };
@@ -167,18 +180,29 @@ struct SetOptions {
     present_only: bool,
     tells: bool,
     keeps_deadline: bool,
+    /// The position of the value that `IFEQ` expects.
+    expects: Option<usize>,
     /// The kind of expiry time, and the position of its argument.
     expires: Option<(Deadline, usize)>,
 }
 
 impl SetOptions {
-    fn parse(arguments: &Arguments<'_>) -> Result<Self, Reply> {
-        let (mut options, mut at) = (Self::default(), 3);
+    fn parse(arguments: &Arguments<'_>, mut at: usize) -> Result<Self, Reply> {
+        let mut options = Self::default();
         while at < arguments.len() {
             let word = arguments.word(at);
             match word.as_str() {
-                "NX" if !options.present_only => options.absent_only = true,
-                "XX" if !options.absent_only => options.present_only = true,
+                "NX" if !options.present_only && options.expects.is_none() => options.absent_only = true,
+                "XX" if !options.absent_only && options.expects.is_none() => options.present_only = true,
+                "IFEQ"
+                    if !options.absent_only
+                        && !options.present_only
+                        && options.expects.is_none()
+                        && at + 1 < arguments.len() =>
+                {
+                    at += 1;
+                    options.expects = Some(at);
+                }
                 "GET" => options.tells = true,
                 "KEEPTTL" if options.expires.is_none() => options.keeps_deadline = true,
                 _ => {
@@ -192,31 +216,75 @@ impl SetOptions {
         }
         Ok(options)
     }
+
+    fn deadline_ms(&self, arguments: &Arguments<'_>, now_ms: u64, command: &str) -> Result<Option<u64>, Refused> {
+        self.expires.map(|(deadline, at)| deadline.parse(arguments, at, now_ms, command)).transpose()
+    }
+
+    /// Returns whether `NX` or `XX` rules out a write to this key.
+    fn refuses(&self, keys: &Keys<'_, '_>, key: &[u8]) -> Result<bool, Refused> {
+        Ok((self.absent_only || self.present_only) && exists(keys, key)? == self.absent_only)
+    }
+
+    fn set(
+        &self,
+        keys: &mut Keys<'_, '_>,
+        (key, value): (&[u8], &[u8]),
+        deadline_ms: Option<u64>,
+    ) -> Result<(), Refused> {
+        let kept_ms = if self.keeps_deadline { deadline_of(keys, key)? } else { None };
+        match deadline_ms.or(kept_ms) {
+            Some(deadline_ms) if deadline_ms <= keys.now_ms() => Ok(keys.write(key, &Write::RemoveKey).map(drop)?),
+            deadline_ms => {
+                keys.write(key, &Write::Set(value.to_vec()))?;
+                deadline_ms.map_or(Ok(()), |deadline_ms| put_deadline(keys, key, deadline_ms))
+            }
+        }
+    }
 }
 
 /// Executes a `SET` on the coordinator.
 pub(crate) fn set_on_coordinator(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, _: &Arc<Node>) -> Done {
     let (key, value) = (arguments.get(1), arguments.get(2));
-    let options = SetOptions::parse(arguments)?;
-    let deadline_ms = match options.expires {
-        Some((deadline, at)) => Some(deadline.parse(arguments, at, keys.now_ms(), "set")?),
-        None => None,
-    };
-    let before = if options.tells { string(keys, key)? } else { None };
-    let told = |kept: Reply| if options.tells { Reply::from(before.clone()) } else { kept };
-    let there_is = exists(keys, key)?;
-    if options.absent_only && there_is || options.present_only && !there_is {
-        return Ok(told(Reply::Null));
+    let options = SetOptions::parse(arguments, 3)?;
+    let deadline_ms = options.deadline_ms(arguments, keys.now_ms(), "set")?;
+    let before = if options.tells || options.expects.is_some() { string(keys, key)? } else { None };
+    let is_refused =
+        options.refuses(keys, key)? || options.expects.is_some_and(|at| before.as_deref() != Some(arguments.get(at)));
+    if !is_refused {
+        options.set(keys, (key, value), deadline_ms)?;
     }
-    let kept_ms = if options.keeps_deadline { deadline_of(keys, key)? } else { None };
-    match deadline_ms.or(kept_ms) {
-        Some(deadline_ms) if deadline_ms <= keys.now_ms() => drop(keys.write(key, &Write::RemoveKey)?),
-        deadline_ms => {
-            keys.write(key, &Write::Set(value.to_vec()))?;
-            deadline_ms.map_or(Ok(()), |deadline_ms| put_deadline(keys, key, deadline_ms))?;
+    Ok(match (options.tells, is_refused) {
+        (true, _) => before.into(),
+        (false, true) => Reply::Null,
+        (false, false) => Reply::ok(),
+    })
+}
+
+fn msetex(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, _: &Arc<Node>) -> Done {
+    let named = COUNTED_PAIRS.of(arguments)?;
+    let options = SetOptions::parse(arguments, 2 + 2 * named.len())?;
+    if options.tells || options.expects.is_some() {
+        return Err(Reply::syntax_error().into());
+    }
+    let deadline_ms = options.deadline_ms(arguments, keys.now_ms(), "msetex")?;
+    for key in &named {
+        if options.refuses(keys, key)? {
+            return Ok(Reply::Integer(0));
         }
     }
-    Ok(told(Reply::ok()))
+    for pair in named.into_iter().zip(arguments.skip(3).step_by(2)) {
+        options.set(keys, pair, deadline_ms)?;
+    }
+    Ok(Reply::Integer(1))
+}
+
+fn delifeq(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, _: &Arc<Node>) -> Done {
+    let is_equal = string(keys, arguments.get(1))?.as_deref() == Some(arguments.get(2));
+    if is_equal {
+        keys.write(arguments.get(1), &Write::RemoveKey)?;
+    }
+    Ok(Reply::Integer(is_equal.into()))
 }
 
 fn setnx(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, _: &Arc<Node>) -> Done {
@@ -293,7 +361,8 @@ fn mget(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> S
         })
     };
     let places: Vec<usize> = arguments.skip(1).map(place_of).collect();
-    let keys: Vec<Vec<u8>> = arguments.skip(1).filter_map(|key| node.notifications.if_missed(key)).collect();
+    let keys: Vec<Vec<u8>> =
+        arguments.skip(1).filter_map(|key| node.notifications.if_missed(&session.database.stored(key))).collect();
     Step::ask_all(requests, move |answers, node| {
         notify_misses(&keys, places.iter().map(|place| &answers[*place]), node);
         first_refusal(&answers, node).unwrap_or_else(|| {
@@ -451,7 +520,12 @@ pub(crate) fn add_float(
     let by = plain(by, added);
     if !increment(keys, node, (key, &cell), &before, &by)? {
         let sum = ByteString(number::sum(&[&plain(&before, now), &by]));
+        let found = keys.read(key, &Read::Cells(vec![cell.clone()]))?;
+        let field_ms = found.cell(&cell).and_then(|state| state.field_deadline_ms(keys.now_ms()));
         keys.write(key, &Write::Put(cell.kind, vec![(ByteString(cell.name.clone()), sum)]))?;
+        if field_ms.is_some() {
+            keys.expire_field(key, &cell.name, field_ms)?;
+        }
     }
     Ok(winner(&keys.read(key, &Read::Cells(vec![cell.clone()]))?, &cell).unwrap_or_default())
 }
@@ -479,69 +553,4 @@ pub(crate) fn increment(
         _ => return Ok(false),
     }
     Ok(true)
-}
-
-fn lcs(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
-    let only_len = match arguments.len() {
-        3 => false,
-        4 if arguments.is(3, "LEN") => true,
-        _ => {
-            return Reply::error("ERR LCS takes two keys and LEN; IDX, MINMATCHLEN and WITHMATCHLEN are not supported")
-                .into();
-        }
-    };
-    let two = [arguments.get(1), arguments.get(2)];
-    let ask = |key| request(session, node, key, Operation::Read(Read::Cells(vec![CellId::value()])));
-    Step::ask_all(two.map(ask).into(), move |answers, node| {
-        if let Some(refused) = first_refusal(&answers, node) {
-            return refused;
-        }
-        let mut values = Vec::new();
-        for answer in &answers {
-            let Answer::Found(found) = answer else { continue };
-            if found.kind.is_some_and(|kind| kind != CellKind::Value) {
-                return Reply::error("ERR The specified keys must contain string values");
-            }
-            values.push(winner(found, &CellId::value()).unwrap_or_default());
-        }
-        match (&values[..], only_len) {
-            ([x, y], _) if (x.len() + 1).saturating_mul(y.len() + 1) > LCS_CELLS => Reply::error(format!(
-                "ERR the values are too long for LCS: the product of their lengths is over {LCS_CELLS}"
-            )),
-            ([x, y], true) => Reply::count(common_subsequence(x, y).len()),
-            ([x, y], false) => Reply::bulk(common_subsequence(x, y)),
-            _ => Reply::Null,
-        }
-    })
-}
-
-/// The maximum size of the table that `LCS` fills.
-const LCS_CELLS: usize = 64 * 1024 * 1024;
-
-/// Uses dynamic programming over all prefixes. O(product of the lengths) in time and memory.
-fn common_subsequence(x: &[u8], y: &[u8]) -> Vec<u8> {
-    let width = y.len() + 1;
-    let mut table = vec![0_u32; (x.len() + 1) * width];
-    for i in 1..=x.len() {
-        for j in 1..=y.len() {
-            table[i * width + j] = if x[i - 1] == y[j - 1] {
-                table[(i - 1) * width + j - 1] + 1
-            } else {
-                table[(i - 1) * width + j].max(table[i * width + j - 1])
-            };
-        }
-    }
-    let (mut i, mut j, mut found) = (x.len(), y.len(), Vec::new());
-    while i > 0 && j > 0 {
-        if x[i - 1] == y[j - 1] {
-            found.push(x[i - 1]);
-            (i, j) = (i - 1, j - 1);
-        } else if table[(i - 1) * width + j] > table[i * width + j - 1] {
-            i -= 1;
-        } else {
-            j -= 1;
-        }
-    }
-    found.reverse();
-    found
 }

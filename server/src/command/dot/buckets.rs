@@ -1,13 +1,15 @@
-//! `DOT.BUCKET`: default quorums for the keys with a common prefix.
+//! `DOT.BUCKET`: default quorums and the slot of the keys with a common prefix.
 
 use std::sync::Arc;
 
-use replica::{QuorumKind, Undecided};
+use replica::{ByteString, QuorumKind, Undecided};
 
+use crate::command::dot::slot_buckets;
 use crate::command::spec::subcommands;
-use crate::command::spec::{Command, NO_KEYS, on_connection};
+use crate::command::spec::{Command, IN_TURN, NO_KEYS, on_connection};
 use crate::keyspace::buckets::{Bucket, MAX_BUCKETS, encode, name_of};
 use crate::keyspace::quorums::Quorums;
+use crate::keyspace::slots::BucketSlot;
 use crate::node::Node;
 use crate::request::arguments::Arguments;
 use crate::request::options::{With, with_options};
@@ -18,24 +20,28 @@ use crate::resp::Reply;
 pub(crate) static COMMANDS: &[Command] = &[on_connection(
     "DOT.BUCKET",
     -2,
-    &["admin"],
+    &["admin", IN_TURN],
     NO_KEYS,
     "dot",
-    "SET prefix [R n] [W n] [PR n] [PW n] [DW n] [STRICT|SLOPPY] [MONOTONIC] [TIMEOUT ms]; GET key; LIST; DEL prefix: manages the default quorums of keys with a prefix.",
+    "SET prefix [ONESLOT] [R n] [W n] [PR n] [PW n] [DW n] [STRICT|SLOPPY] [MONOTONIC] [TIMEOUT ms]; GET key; LIST; DEL prefix: manages the default quorums of keys with a prefix, and whether they share a slot.",
     run,
 ).subcommands(subcommands::DOT_BUCKET)];
 
-const USAGE: &str = "ERR DOT.BUCKET SET prefix [R n] [W n] [PR n] [PW n] [DW n] [STRICT|SLOPPY] [MONOTONIC] [TIMEOUT ms] | \
+const USAGE: &str = "ERR DOT.BUCKET SET prefix [ONESLOT] [R n] [W n] [PR n] [PW n] [DW n] [STRICT|SLOPPY] [MONOTONIC] [TIMEOUT ms] | \
                      GET key | LIST | DEL prefix";
 
 fn run(arguments: &Arguments<'_>, _: &mut Session, node: &Arc<Node>) -> Step {
     let reply = match (arguments.word(1).as_str(), arguments.len()) {
-        ("SET", 4..) => set(arguments, node),
-        ("GET", 3) => Ok(node.buckets.of(arguments.get(2)).map_or(Reply::Null, |bucket| describe(&bucket))),
+        ("SET", 4..) => return set(arguments, node).unwrap_or_else(Step::Reply),
+        ("GET", 3) => Ok(node.buckets.of(arguments.get(2)).map_or(Reply::Null, |bucket| describe(&bucket, node))),
         ("LIST", 2) => {
             let mut all: Vec<Bucket> = node.buckets.all().to_vec();
             all.sort_by(|one, other| one.prefix.cmp(&other.prefix));
-            Ok(Reply::Array(all.iter().map(describe).collect()))
+            Ok(Reply::Array(all.iter().map(|bucket| describe(bucket, node)).collect()))
+        }
+        ("DEL", 3) if node.slots.bucket(arguments.get(2)) != BucketSlot::default() => {
+            return with_slot(arguments.get(2), None, node)
+                .map_reply(|it| if it.is_error() { it } else { Reply::Integer(1) });
         }
         ("DEL", 3) => {
             let is_there = node.buckets.all().iter().any(|bucket| bucket.prefix == arguments.get(2));
@@ -51,9 +57,11 @@ fn run(arguments: &Arguments<'_>, _: &mut Session, node: &Arc<Node>) -> Step {
     reply.unwrap_or_else(|refused| refused).into()
 }
 
-fn set(arguments: &Arguments<'_>, node: &Arc<Node>) -> Result<Reply, Reply> {
+fn set(arguments: &Arguments<'_>, node: &Arc<Node>) -> Result<Step, Reply> {
     // Parse as the options of `DOT.WITH`, with the prefix in place of the command name.
-    let options = arguments.after(2);
+    let is_option = |at: &usize| *at == 2 || !arguments.is(*at, "ONESLOT");
+    let options: Vec<ByteString> = (2..arguments.len()).filter(is_option).map(|at| arguments.get(at).into()).collect();
+    let (is_one_slot, options) = (options.len() + 2 < arguments.len(), Arguments::kept(&options));
     let With { quorums, receipt, inner } = with_options(&options)?;
     if receipt || inner < options.len() {
         return Err(Reply::error(USAGE));
@@ -71,23 +79,44 @@ fn set(arguments: &Arguments<'_>, node: &Arc<Node>) -> Result<Reply, Reply> {
             "ERR the limit of {MAX_BUCKETS} buckets is reached: DOT.BUCKET DEL removes one"
         )));
     }
-    decide(prefix, Some(&quorums), node)
+    Ok(if is_one_slot { with_slot(prefix, Some(quorums), node) } else { decide(prefix, Some(&quorums), node)?.into() })
+}
+
+/// Sets a one-slot bucket, or removes one. It is completed even if the client disconnects.
+fn with_slot(prefix: &[u8], quorums: Option<Quorums>, node: &Arc<Node>) -> Step {
+    let (prefix, node) = (prefix.to_vec(), Arc::clone(node));
+    let change = async move {
+        slot_buckets::set(&prefix, quorums.is_some(), &node).await?;
+        decide(&prefix, quorums.as_ref(), &node)
+    };
+    Step::Wait(Box::pin(async {
+        let changed = tokio::task::spawn_local(change).await;
+        changed.unwrap_or_else(|why| Err(Reply::error(format!("ERR {why}")))).unwrap_or_else(|refused| refused)
+    }))
 }
 
 /// Sets or removes a bucket. On return the change is on this node's disk, and on its way to every reachable node.
 fn decide(prefix: &[u8], quorums: Option<&Quorums>, node: &Arc<Node>) -> Result<Reply, Reply> {
-    let value = quorums.map(encode);
+    decide_named((&name_of(prefix), prefix), quorums.map(encode).as_deref(), node).map(|()| Reply::ok())
+}
+
+/// Sets or removes the entry of a prefix in the cluster metadata.
+pub(super) fn decide_named(
+    (name, prefix): (&[u8], &[u8]),
+    value: Option<&[u8]>,
+    node: &Arc<Node>,
+) -> Result<(), Reply> {
     let mut outcome = Ok(());
-    node.with_cluster(|cluster, _, out| outcome = cluster.decide(&name_of(prefix), value.as_deref(), out));
+    node.with_cluster(|cluster, _, out| outcome = cluster.decide(name, value, out));
     outcome.map_err(|why| match why {
         Undecided::Name(_) => Reply::error(format!("ERR a prefix of {} bytes is too long: at most 249", prefix.len())),
         Undecided::Value(_) | Undecided::TooMany | Undecided::TooMuch => Reply::error(format!("ERR {why}")),
     })?;
     node.keep_decisions();
-    Ok(Reply::ok())
+    Ok(())
 }
 
-fn describe(bucket: &Bucket) -> Reply {
+fn describe(bucket: &Bucket, node: &Node) -> Reply {
     let Quorums { r, w, pr, pw, dw, kind, write_back, timeout_ms } = bucket.quorums;
     let text = |text: &str| Reply::copied(text.as_bytes());
     let mut settings = Vec::new();
@@ -102,6 +131,7 @@ fn describe(bucket: &Bucket) -> Reply {
     };
     settings.extend(kind.map(|kind| (text(kind), Reply::Integer(1))));
     settings.extend(write_back.then(|| (text("MONOTONIC"), Reply::Integer(1))));
+    settings.extend(node.slots.bucket(&bucket.prefix).is_one.then(|| (text("ONESLOT"), Reply::Integer(1))));
     Reply::map([
         (text("prefix"), Reply::copied(&bucket.prefix)),
         (text("settings"), Reply::Map(settings)),

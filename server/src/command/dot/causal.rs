@@ -14,6 +14,7 @@ use crate::command::data::expiry::Deadline;
 use crate::command::data::keys::{Listed, Walk};
 use crate::command::dot::{explain, modes};
 use crate::command::limits::{CELLS_TIMES_KEY_BYTES, check_member, check_name, check_value};
+use crate::command::requests::of_partition;
 use crate::command::requests::{call, read, request};
 use crate::command::spec::access::KeyAccess;
 use crate::command::spec::events;
@@ -438,7 +439,7 @@ fn poll(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> S
     let asked = request(session, node, &key, Operation::Read(Read::Cells(either_member(&cell))));
     let (node, has_seen, client) = (Arc::clone(node), session.seen.clone(), session.id);
     Step::Wait(Box::pin(async move {
-        let waiting = node.waiting_clients.enter(std::slice::from_ref(&key), client, None);
+        let waiting = node.waiting_clients.enter(std::slice::from_ref(&asked.key), client, None);
         loop {
             let found = match Seen::ask(has_seen.as_ref(), &node, asked.clone()).await {
                 Answer::Found(found) => found,
@@ -506,8 +507,8 @@ fn write_cell(key: &[u8], cell: CellId, write: Write, session: &Session, node: &
 }
 
 fn conflicts(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
-    match Walk::parse(arguments, Listed::Conflicts, node) {
-        Ok(walk) => walk.step(1, request(session, node, b"", Operation::Count)),
+    match Walk::parse(arguments, Listed::Conflicts, session, node) {
+        Ok(walk) => walk.step(1, of_partition(session, node, Operation::Count)),
         Err(refused) => refused.into(),
     }
 }

@@ -12,9 +12,11 @@ use replica::{ByteString, Capabilities, CellId, CellKind, Found, Keys, Operation
 
 use crate::command::data::keys::{Listed, Walk};
 use crate::command::limits::check_member;
-use crate::command::requests::{read_on_coordinator, request};
+use crate::command::requests::of_partition;
+use crate::command::requests::read_on_coordinator;
 use crate::command::spec::{Command, IN_TURN, NO_KEYS, ONE_KEY, READ, WRITE, on_connection, on_coordinator};
-use crate::keyspace::stream::{self, EntryId, group};
+use crate::keyspace::stream::state::{self, State};
+use crate::keyspace::stream::{self, group};
 use crate::node::Node;
 use crate::request::arguments::{Arguments, parse_float};
 use crate::request::error::{Done, Refused};
@@ -37,6 +39,9 @@ const KINDS: [(CellKind, &str); 8] = [
     (CellKind::Note, "groups"),
     (CellKind::Deadline, "ttls"),
 ];
+
+/// The type of the cell that follows a hash field with a TTL. Its value is the expiry time.
+pub(crate) const FIELD_TTL: &str = "field-ttl";
 
 pub(crate) static COMMANDS: &[Command] = &[
     on_connection(
@@ -72,11 +77,17 @@ pub(crate) static COMMANDS: &[Command] = &[
 
 /// Returns the kind of cell that has this name in `DOT.EXPORT`.
 pub(crate) fn kind_named(name: &[u8]) -> Option<CellKind> {
-    KINDS.iter().find(|(_, known)| name.eq_ignore_ascii_case(known.as_bytes())).map(|(kind, _)| *kind)
+    KINDS
+        .iter()
+        .chain(&[(CellKind::Field, FIELD_TTL)])
+        .find(|(_, known)| name.eq_ignore_ascii_case(known.as_bytes()))
+        .map(|(kind, _)| *kind)
 }
 
 fn kind_at(arguments: &Arguments<'_>, at: usize) -> Result<CellKind, Reply> {
-    let unknown = || Reply::error("ERR the type must be one of string, set, hash, zset, list, stream, groups and ttls");
+    let unknown = || {
+        Reply::error("ERR the type must be one of string, set, hash, zset, list, stream, groups, ttls and field-ttl")
+    };
     kind_named(arguments.get(at)).ok_or_else(unknown)
 }
 
@@ -85,8 +96,8 @@ pub(crate) fn keys(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<
         return Reply::error("ERR a node of this cluster runs an earlier release without DOT.KEYS: upgrade it first")
             .into();
     }
-    match Walk::parse(arguments, Listed::All, node) {
-        Ok(walk) => walk.step(1, request(session, node, b"", Operation::Count)),
+    match Walk::parse(arguments, Listed::All, session, node) {
+        Ok(walk) => walk.step(1, of_partition(session, node, Operation::Count)),
         Err(refused) => refused.into(),
     }
 }
@@ -116,13 +127,18 @@ fn export(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) 
                     let late = marks.late(key, keys, &node.searches).map_err(|why| failed = Some(why));
                     vec![marks.for_copy(late.unwrap_or_default()).0]
                 }
+                None if kind == CellKind::Entry && name == state::NAME => vec![State::of(cell).encode().0],
                 None if kind == CellKind::Deadline => ttls.clone().unwrap_or_default(),
                 None => reading::siblings(&cell.live).into_iter().rev().map(|it| it.value.into_owned()).collect(),
             };
+            let field_ms = latest_field_ms(cell).filter(|_| kind == CellKind::Field);
             let values = values.into_iter().map(Reply::bulk);
             let cell = Reply::Array([Reply::bulk(kind_name), Reply::copied(name)].into_iter().chain(values).collect());
             bytes += cell.size_bytes();
             cells.push(cell);
+            cells.extend(field_ms.map(|at_ms| {
+                Reply::array([FIELD_TTL.as_bytes(), name, at_ms.to_string().as_bytes()].map(<[u8]>::to_vec))
+            }));
             is_full = cells.len() >= PAGE_CELLS || bytes >= PAGE_BYTES;
             if is_full { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
         };
@@ -158,6 +174,14 @@ fn own_ttls(found: &Found) -> Option<Vec<Vec<u8>>> {
     times.iter().any(|ms| *ms != found.deadline_ms).then(|| times.iter().map(text).collect())
 }
 
+/// Returns the time by which all siblings of a hash field have expired.
+fn latest_field_ms(cell: &replica::CellState) -> Option<u64> {
+    let ttls = Ttls::of_field(&cell.live)?;
+    reading::siblings(&cell.live)
+        .iter()
+        .try_fold(0, |latest, it| Some(ttls.sibling_ms(&cell.live, it.dot)?.max(latest)))
+}
+
 /// Sets the expiry times that [`own_ttls`] gave.
 fn import_ttls(key: &[u8], times: &[ByteString], keys: &mut Keys<'_, '_>) -> Done {
     let found = keys.read(key, &Read::Cells(vec![CellId::value()]))?;
@@ -178,20 +202,30 @@ fn has_notes(key: &[u8], keys: &Keys<'_, '_>) -> Result<bool, Refused> {
     Ok(keys.read(key, &first)?.of(CellKind::Note).next().is_some())
 }
 
+const INVALID_CELL: &str = "ERR invalid cell: expected the format that DOT.EXPORT returns";
+
 /// Writes one cell. A list element is appended, whatever its name, because positions contain dots.
 fn import(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) -> Done {
     let (key, kind, name) = (arguments.get(1), kind_at(arguments, 2)?, arguments.get(3));
+    if arguments.is(2, FIELD_TTL) {
+        node.require(Capabilities::FIELD_TTLS, "has no TTLs of fields")?;
+        keys.expire_field(key, name, Some(arguments.natural(4, INVALID_CELL)?))?;
+        return Ok(Reply::ok());
+    }
+    if kind == CellKind::Entry && name == state::NAME {
+        node.require(Capabilities::STREAM_STATE, "keeps no state of streams")?;
+    }
     let mut values: Vec<ByteString> = arguments.skip(4).map(ByteString::from).collect();
     let is_valid = |value: &ByteString| match kind {
         CellKind::Value => name.is_empty(),
         CellKind::Score => parse_float(&value.0).is_some_and(|score| !score.is_nan()),
-        CellKind::Entry => EntryId::from_name(name).is_some() && stream::unpack(&value.0).is_some(),
+        CellKind::Entry => stream::is_cell(name, &value.0),
         CellKind::Note => group::is_note(name),
         CellKind::Deadline => name.is_empty() && parse_integer(&value.0).is_some(),
         _ => true,
     };
     if values.is_empty() != (kind == CellKind::Member) || !values.iter().all(is_valid) {
-        return Err(Reply::error("ERR invalid cell: expected the format that DOT.EXPORT returns").into());
+        return Err(Reply::error(INVALID_CELL).into());
     }
     let name = match kind {
         CellKind::Item => {

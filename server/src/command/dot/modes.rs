@@ -49,7 +49,7 @@ pub(crate) fn strings_read(command: &Command, arguments: &Arguments<'_>, session
     let read_by = |command: &Command, arguments: &Arguments<'_>| {
         let is_told = match command.name {
             _ if command.has(Flags::READS_STRING) => true,
-            "SET" => (3..arguments.len()).any(|at| arguments.is(at, "GET")),
+            "SET" => (3..arguments.len()).any(|at| arguments.is(at, "GET") || arguments.is(at, "IFEQ")),
             // A script may read any of its keys.
             _ if command.group == "scripting" => true,
             _ => command.has(Flags::READ_ONLY) && ["string", "bitmap"].contains(&command.group),

@@ -201,8 +201,8 @@ fn disk(node: &Node) -> Reply {
     let options = &node.options;
     named([
         ("engine", text(options.engine().name())),
-        ("durability", text(crate::command::admin::server::durability(node))),
-        ("directory", text(crate::command::admin::server::directory(node))),
+        ("durability", text(crate::command::admin::settings::durability(node))),
+        ("directory", text(crate::command::admin::settings::directory(node))),
         ("free-bytes", options.free_bytes().map_or(Reply::Null, number)),
         ("syncs", number(node.disk.syncs.count())),
         ("is-behind", Reply::Integer(node.is_busy().into())),

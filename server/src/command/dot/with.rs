@@ -9,7 +9,7 @@ use crate::command::spec::{Command, IN_TURN, KeySpec, NO_KEYS, on_connection};
 use crate::node::Node;
 use crate::request::arguments::Arguments;
 use crate::request::options::{With, with_options};
-use crate::request::session::{Coverage, Session};
+use crate::request::session::{Continuation, Coverage, Session};
 use crate::request::step::Step;
 use crate::resp::Reply;
 
@@ -56,9 +56,20 @@ pub(crate) fn with(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<
     let step = (reentry().run_inner)(&arguments.after(inner), session, node);
     (session.quorums, session.coverage) = (before, None);
     match coverage {
-        Some(coverage) => Receipts { of_keys: Vec::new(), coverage, node: Arc::clone(node) }.beside(step),
+        Some(coverage) => {
+            session.continuation = session.continuation.take().map(before_receipts);
+            Receipts { of_keys: Vec::new(), coverage, node: Arc::clone(node) }.beside(step)
+        }
         None => step,
     }
+}
+
+/// Applies the rest of a command to the first half of a reply with receipts.
+fn before_receipts(rest: Continuation) -> Continuation {
+    Box::new(move |reply, session, node| {
+        let Reply::Array(mut pair) = reply else { return rest(reply, session, node) };
+        rest(pair.remove(0), session, node).map_reply(|reply| Reply::Array([reply].into_iter().chain(pair).collect()))
+    })
 }
 
 /// Starts, resumes or ends the connection's session. The returned token lets another connection continue it.

@@ -5,7 +5,8 @@ use std::sync::Arc;
 use replica::{ByteString, Keys};
 
 use crate::acl::Access;
-use crate::command::scripting::interpreter::{functions_of, header, is_plain_name};
+use crate::command::scripting::interpreter::{functions_of, is_plain_name};
+use crate::command::scripting::shebang::header;
 use crate::command::scripting::{GROUP, KEYS, call_script};
 use crate::command::spec::access::KeyAccess;
 use crate::command::spec::subcommands;
@@ -26,7 +27,7 @@ pub(in crate::command) static COMMANDS: &[Command] = &[
         .and_on_coordinator(unknown)
         .access(KeyAccess::All(Access::BOTH))
         .categories(&["scripting", "slow"]),
-    on_connection("FCALL_RO", -3, FCALL, KEYS, GROUP, "Calls a read-only library function.", fcall)
+    on_connection("FCALL_RO", -3, &["readonly", "noscript"], KEYS, GROUP, "Calls a read-only library function.", fcall)
         .and_on_coordinator(unknown)
         .access(KeyAccess::All(Access::READ))
         .categories(&["scripting", "slow"]),

@@ -4,25 +4,28 @@ use std::cell::RefCell;
 use std::fmt;
 use std::rc::Rc;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use mlua::{Lua, LuaOptions, StdLib, Table, Value, Variadic};
 use replica::{ByteString, Failure, Keys};
 
 use crate::acl::User;
-use crate::command::authorize::check_in_script;
+use crate::command::authorize::{self, check_in_script};
 use crate::command::limits::check_value;
 use crate::command::monitoring;
-use crate::command::scripting::libraries;
+use crate::command::scripting::called::Called;
 use crate::command::scripting::limits::{self, MEMORY_BYTES, Stop};
 use crate::command::scripting::patterns::{self, Capture, Stopped};
+use crate::command::scripting::shebang::{self, FLAGS, header};
 use crate::command::scripting::values::{Budget, from_lua, to_lua};
+use crate::command::scripting::{json, libraries};
 use crate::command::spec::flags::Flags;
-use crate::command::spec::registry::{find, reentry};
+use crate::command::spec::registry::{find, known, reentry};
 use crate::command::spec::{NO_KEYS, REDIS_VERSION, REDIS_VERSION_NUMBER};
 use crate::keyspace::functions::Function;
 use crate::keyspace::scripts::sha1_hex;
 use crate::node::Node;
+use crate::node::publish::on_commit;
 use crate::request::arguments::Arguments;
 use crate::resp::{DoubleText, Protocol, Reply};
 
@@ -40,29 +43,15 @@ thread_local! {
     static LUA: RefCell<Option<Lua>> = const { RefCell::new(None) };
 }
 
-/// Splits a script into its `#!lua` line, if any, and the rest.
-pub(super) fn header(source: &[u8]) -> Result<(String, &[u8]), Reply> {
-    let Some(rest) = source.strip_prefix(b"#!") else { return Ok((String::new(), source)) };
-    let end = rest.iter().position(|byte| *byte == b'\n').unwrap_or(rest.len());
-    // Keep the newline, so that line numbers stay the same.
-    let (line, rest) = rest.split_at(end);
-    let line = String::from_utf8_lossy(line).into_owned();
-    match line.split_whitespace().next() {
-        Some("lua") => Ok((line, rest)),
-        engine => {
-            Err(Reply::error(format!("ERR Unexpected engine in script shebang: #!{}", engine.unwrap_or_default())))
-        }
-    }
-}
-
 /// Checks that a script compiles.
 ///
 /// # Errors
 /// The reply for a bad header or a syntax error.
 pub(super) fn check_source(source: &[u8]) -> Result<(), Reply> {
-    header(source)?;
+    shebang::check(source)?;
     let compiled = interpreter().and_then(|lua| compile(&lua, source, "@user_script").map(drop));
-    let script = Script { source, asker: None, reach: Reach::Keys, function: None, limit: Duration::ZERO };
+    let script =
+        Script { source, asker: None, reach: Reach::Keys, function: None, limit: Duration::ZERO, allows_oom: false };
     compiled.map_err(|why| Reply::error(error_text(&why, &script)))
 }
 
@@ -78,6 +67,8 @@ pub(crate) struct Script<'a> {
     pub(crate) function: Option<&'a str>,
     /// The time limit.
     pub(crate) limit: Duration,
+    /// Whether it may add data while the keys exceed their limit. Otherwise it may only after it has written.
+    pub(crate) allows_oom: bool,
 }
 
 /// The commands that a script may call.
@@ -234,7 +225,7 @@ fn seek(
 
 fn run(
     lua: &Lua,
-    Script { source, asker, reach, function, limit }: &Script<'_>,
+    Script { source, asker, reach, function, limit, allows_oom }: &Script<'_>,
     (named, others): (&[&[u8]], &[&[u8]]),
     keys: Option<&mut Keys<'_, '_>>,
     node: &Arc<Node>,
@@ -249,7 +240,8 @@ fn run(
         None => compile(lua, source, "@user_script")?,
     };
     script.set_environment(environment)?;
-    let (keys, failed) = (RefCell::new(keys), RefCell::new(failed));
+    let events_before = keys.as_ref().map(|keys| keys.events());
+    let (keys, failed, called) = (RefCell::new(keys), RefCell::new(failed), RefCell::new(Called::default()));
     let execute_one = |(list, count): (Table, usize)| -> mlua::Result<Reply> {
         let list = arguments(lua, &list, count)?;
         if list.is_empty() {
@@ -274,24 +266,53 @@ fn run(
         if let Some(refused) = arguments.skip(1).find_map(|argument| check_value(node, argument).err()) {
             return Ok(refused);
         }
-        monitoring::show_scripts(&arguments, node);
-        if let Some(Err(refused)) = asker.map(|asker| check_in_script(&arguments, asker, node)) {
-            return Ok(refused);
-        }
         let mut keys = keys.borrow_mut();
         let Some(keys) = keys.as_deref_mut() else {
             return Err(mlua::Error::runtime("a reduce script cannot call commands"));
         };
+        monitoring::show_scripts(&arguments, keys.namespace().unwrap_or_default(), node);
+        if let Some(Err(refused)) = asker.map(|asker| check_in_script(&arguments, asker, node)) {
+            return Ok(refused);
+        }
+        let is_denied =
+            |_: &Reply| !allows_oom && Some(keys.events()) == events_before && command.denies_oom(&arguments);
+        if let Some(refused) = node.out_of_memory().filter(is_denied) {
+            return Ok(refused);
+        }
+        let (began, used) = (Instant::now(), command.keys_in(&arguments).unwrap_or_default());
+        if node.tracks_use() && !command.has(Flags::NO_TOUCH) {
+            node.touch(used.iter().copied());
+        }
+        if keys.has_all_partitions() {
+            called.borrow_mut().note_keys(named.first().copied(), &used, node);
+        }
         // The reply moves into the interpreter, whose own limit counts it from then on.
         let held_bytes = keys.charged_bytes();
         let reply = (reentry().execute)(&arguments, keys, node);
         let reply = reply.and_then(|reply| Ok(keys.set_charged_bytes(held_bytes).map(|()| reply)?));
+        called.borrow_mut().note(
+            command.counted_as(&arguments),
+            began.elapsed(),
+            reply.as_ref().is_ok_and(Reply::is_error),
+        );
         reply.map_err(|failure| {
             failed.borrow_mut().replace(failure);
             limits::stop(lua, Stop::Call)
         })
     };
-    lua.scope(|scope| {
+    let may_call = |lua: &Lua, (list, count): (Table, usize)| {
+        let list = arguments(lua, &list, count)?;
+        if list.is_empty() {
+            return Err(mlua::Error::runtime("Please specify at least one argument for this redis lib call"));
+        }
+        let arguments = Arguments::kept(&list);
+        find(arguments.get(0))
+            .ok_or_else(|| mlua::Error::runtime("Invalid command passed to redis.acl_check_cmd()"))?;
+        let command =
+            known(&arguments).map_err(|_| mlua::Error::runtime("Wrong number of args for redis.acl_check_cmd()"))?;
+        Ok(asker.is_none_or(|asker| authorize::may(asker, command, &arguments).is_ok()))
+    };
+    let reply = lua.scope(|scope| {
         let tell = scope.create_function(|lua, list: (Table, usize)| {
             limits::check(lua)?;
             let reply = execute_one(list).unwrap_or_else(|why| Reply::error(format!("ERR {}", message(&why))));
@@ -303,12 +324,16 @@ fn run(
         let tell: mlua::Function = listed.call(tell)?;
         redis.raw_set("call", call.call::<mlua::Function>(tell.clone())?)?;
         redis.raw_set("pcall", tell)?;
+        redis.raw_set("acl_check_cmd", listed.call::<mlua::Function>(scope.create_function(may_call)?)?)?;
         let run: mlua::Function = lua.named_registry_value("run")?;
-        match run.call::<(Value, Option<mlua::String>)>(script)? {
-            (_, Some(why)) => Err(mlua::Error::external(Raised(why.to_string_lossy()))),
-            (value, None) => from_lua(lua, &value, &mut Budget::default()),
+        match run.call::<(Value, Option<mlua::String>, Option<String>)>(script)? {
+            (_, Some(why), place) => Err(mlua::Error::external(Raised(why.to_string_lossy(), place))),
+            (value, ..) => from_lua(lua, &value, &mut Budget::default()),
         }
-    })
+    });
+    let (called, of) = (called.take(), Arc::clone(node));
+    on_commit(node, move |_| called.report(&of));
+    reply
 }
 
 /// Wraps a library's function as a script without arguments.
@@ -398,9 +423,6 @@ fn described(given: &[Value]) -> Result<(Function, mlua::Function), String> {
     Ok((Function { name, description, flags }, callback))
 }
 
-/// The flags that a function may declare.
-const FLAGS: &[&str] = &["no-writes", "allow-oom", "allow-stale", "no-cluster", "allow-cross-slot-keys"];
-
 /// Returns whether a name is not empty and has only letters, digits and underscores.
 pub(super) fn is_plain_name(name: &str) -> bool {
     !name.is_empty() && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_')
@@ -465,7 +487,16 @@ fn environment(lua: &Lua, named: &[&[u8]], others: &[&[u8]]) -> mlua::Result<Tab
     };
     redis.raw_set("status_reply", lua.create_function(status)?)?;
     redis.raw_set("sha1hex", lua.create_function(|_, text: mlua::String| Ok(sha1_hex(&text.as_bytes())))?)?;
-    redis.raw_set("log", lua.create_function(|_, (_, _): (Value, Value)| Ok(()))?)?;
+    let log = |_: &Lua, (level, text): (Option<Value>, Option<Value>)| match (
+        level.map(|it| it.as_f64().or(it.as_i64().map(|it| it as f64))),
+        text,
+    ) {
+        (None, _) | (_, None) => Err(mlua::Error::runtime("redis.log() requires two arguments or more.")),
+        (Some(None), _) => Err(mlua::Error::runtime("First argument must be a number (log level).")),
+        (Some(Some(0.0..=3.0)), _) => Ok(()),
+        _ => Err(mlua::Error::runtime("Invalid debug level.")),
+    };
+    redis.raw_set("log", lua.create_function(log)?)?;
     redis.raw_set("REDIS_VERSION", REDIS_VERSION)?;
     redis.raw_set("REDIS_VERSION_NUM", REDIS_VERSION_NUMBER)?;
     // Writes are always replicated, whatever the script sets.
@@ -492,6 +523,8 @@ fn environment(lua: &Lua, named: &[&[u8]], others: &[&[u8]]) -> mlua::Result<Tab
     for (level, name) in ["LOG_DEBUG", "LOG_VERBOSE", "LOG_NOTICE", "LOG_WARNING"].into_iter().enumerate() {
         redis.raw_set(name, level)?;
     }
+    lua.set_app_data(json::Settings::default());
+    environment.raw_set("server", &redis)?;
     environment.raw_set("redis", redis)?;
     let globals = lua.globals();
     for pair in globals.pairs::<Value, Value>() {
@@ -550,9 +583,10 @@ fn plain(why: &mlua::Error) -> String {
     text.strip_prefix("runtime error: ").unwrap_or(&text).to_owned()
 }
 
-/// An error that a script raised. It starts with an error code: the script's own, if it raised a table.
+/// An error that a script raised. It starts with an error code: the script's own, if it raised a table. The place of a
+/// failed command follows.
 #[derive(Debug)]
-struct Raised(String);
+struct Raised(String, Option<String>);
 
 impl std::error::Error for Raised {}
 
@@ -568,9 +602,10 @@ fn error_text(why: &mlua::Error, Script { source, function, .. }: &Script<'_>) -
         return format!("ERR Error compiling script (new function): {}", message.lines().next().unwrap_or_default());
     }
     let raised = if let mlua::Error::ExternalError(why) = why { why.downcast_ref::<Raised>() } else { None };
-    let text = raised.map_or_else(|| format!("ERR {}", plain(why)), |Raised(text)| text.clone());
+    let text = raised.map_or_else(|| format!("ERR {}", plain(why)), |Raised(text, _)| text.clone());
     let (kind, name) = function.map_or_else(|| ("script", sha1_hex(source)), |name| ("function", name.to_owned()));
-    let line = text.split_once(&format!("user_{kind}:")).and_then(|(_, rest)| rest.split(':').next());
+    let place = raised.and_then(|Raised(_, place)| place.as_ref()).unwrap_or(&text);
+    let line = place.split_once(&format!("user_{kind}:")).and_then(|(_, rest)| rest.split(':').next());
     let line = line.filter(|line| line.bytes().all(|byte| byte.is_ascii_digit())).unwrap_or("1");
     format!("{text} script: {name}, on @user_{kind}:{line}.")
 }

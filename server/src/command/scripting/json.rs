@@ -1,109 +1,231 @@
-//! `cjson`: JSON for scripts, within their limits of time and memory.
+//! `cjson`: JSON for scripts, within their limits of time and memory. Strings need not be UTF-8.
 
-use std::cell::RefCell;
-use std::fmt;
+mod decode;
 
-use mlua::{Lua, Table, Value};
-use serde::de::{DeserializeSeed, Deserializer, MapAccess, SeqAccess, Visitor};
+use mlua::{Function, Lua, Table, Value};
 
-use super::limits;
 use super::values::Budget;
 
-/// `encode(value)`, `decode(text)` and `null`.
+/// The greatest nesting of tables, whatever a script sets.
+const DEPTH: i64 = 1_000;
+
+/// The settings of the library. Each script starts with the defaults.
+#[derive(Clone, Copy)]
+pub(super) struct Settings {
+    /// Whether an excessively sparse array becomes an object; the ratio of length to items from which it is one; and the
+    /// length up to which it never is.
+    sparse_array: [i64; 3],
+    encode_depth: [i64; 1],
+    decode_depth: [i64; 1],
+    precision: [i64; 1],
+    keeps_buffer: [i64; 1],
+    /// For NaN and infinities: 0 to refuse them, 1 to write them, 2 to write null.
+    encodes_invalid: [i64; 1],
+    decodes_invalid: [i64; 1],
+}
+
+impl Default for Settings {
+    fn default() -> Self {
+        Self {
+            sparse_array: [0, 2, 10],
+            encode_depth: [DEPTH],
+            decode_depth: [DEPTH],
+            precision: [14],
+            keeps_buffer: [1],
+            encodes_invalid: [0],
+            decodes_invalid: [1],
+        }
+    }
+}
+
+/// The values that an argument of a setting takes.
+#[derive(Clone, Copy)]
+enum Takes {
+    /// A boolean, or one of the first so many of [`WORDS`].
+    Word(usize),
+    Between(i64, i64),
+}
+
+const WORDS: [&str; 3] = ["off", "on", "null"];
+const MOST: i64 = i32::MAX as i64;
+
+/// The function that reads and changes a setting, its arguments, and its values.
+type Setting = (&'static str, &'static [Takes], fn(&mut Settings) -> &mut [i64]);
+
+const SETTINGS: [Setting; 7] = [
+    ("encode_sparse_array", &[Takes::Word(2), Takes::Between(0, MOST), Takes::Between(0, MOST)], |it| {
+        &mut it.sparse_array
+    }),
+    ("encode_max_depth", &[Takes::Between(1, MOST)], |it| &mut it.encode_depth),
+    ("decode_max_depth", &[Takes::Between(1, MOST)], |it| &mut it.decode_depth),
+    ("encode_number_precision", &[Takes::Between(1, 14)], |it| &mut it.precision),
+    ("encode_keep_buffer", &[Takes::Word(2)], |it| &mut it.keeps_buffer),
+    ("encode_invalid_numbers", &[Takes::Word(3)], |it| &mut it.encodes_invalid),
+    ("decode_invalid_numbers", &[Takes::Word(2)], |it| &mut it.decodes_invalid),
+];
+
+impl Takes {
+    fn parse(self, lua: &Lua, given: Value) -> mlua::Result<Result<i64, String>> {
+        Ok(match (self, given) {
+            (Takes::Word(_), Value::Boolean(is_on)) => Ok(is_on.into()),
+            (Takes::Word(count), given) => {
+                let word = given.to_string()?;
+                WORDS[..count]
+                    .iter()
+                    .position(|it| *it == word)
+                    .map(|at| at as i64)
+                    .ok_or(format!("invalid option '{word}'"))
+            }
+            (Takes::Between(least, most), given) => {
+                let number =
+                    lua.coerce_number(given)?.map(|number| number as i64).filter(|it| (least..=most).contains(it));
+                number.ok_or(format!("expected integer between {least} and {most}"))
+            }
+        })
+    }
+
+    fn show(self, lua: &Lua, value: i64) -> mlua::Result<Value> {
+        match (self, value) {
+            (Takes::Word(_), 0 | 1) => Ok(Value::Boolean(value == 1)),
+            (Takes::Word(_), _) => lua.create_string(WORDS[2]).map(Value::String),
+            (Takes::Between(..), _) => Ok(Value::Number(value as f64)),
+        }
+    }
+}
+
+fn settings(lua: &Lua) -> Settings {
+    lua.app_data_ref::<Settings>().map_or_else(Settings::default, |settings| *settings)
+}
+
+/// `encode(value)`, `decode(text)`, `null` and the settings.
 pub(super) fn library(lua: &Lua) -> mlua::Result<Table> {
-    let encode = |lua: &Lua, value: Value| {
-        let mut out = Vec::new();
-        to_json(lua, &value, &mut out, &mut Budget::default())?;
-        lua.create_string(out)
+    let format: Function = lua.globals().get::<Table>("string")?.get("format")?;
+    let encode = move |lua: &Lua, value: Value| {
+        let mut encoder =
+            Encoder { lua, format: &format, settings: settings(lua), out: Vec::new(), budget: Budget::default() };
+        encoder.value(&value, 1)?;
+        lua.create_string(encoder.out)
     };
     let json = lua.create_table()?;
     json.set("encode", lua.create_function(encode)?)?;
-    json.set("decode", lua.create_function(|lua, text: mlua::String| decode(lua, &text.as_bytes()))?)?;
+    json.set(
+        "decode",
+        lua.create_function(|lua, text: mlua::String| decode::decode(lua, &text.as_bytes(), settings(lua)))?,
+    )?;
     json.set("null", Value::NULL)?;
+    for (name, takes, values) in SETTINGS {
+        let set = move |lua: &Lua, given: (Value, Value, Value)| {
+            let (mut settings, mut shown) = (settings(lua), mlua::MultiValue::new());
+            for (at, ((takes, value), given)) in
+                takes.iter().zip(values(&mut settings)).zip(<[Value; 3]>::from(given)).enumerate()
+            {
+                if !given.is_nil() {
+                    let refused = |why| mlua::Error::runtime(format!("bad argument #{} to '{name}' ({why})", at + 1));
+                    *value = takes.parse(lua, given)?.map_err(refused)?;
+                }
+                shown.push_back(takes.show(lua, *value)?);
+            }
+            lua.set_app_data(settings);
+            Ok(shown)
+        };
+        json.set(name, lua.create_function(set)?)?;
+    }
     Ok(json)
 }
 
-/// An array up to this length may be mostly holes.
-const SPARSE: usize = 10;
-
-/// Encodes as lua-cjson does: a table whose keys are all positive integers is an array, with null for holes. Strings
-/// need not be UTF-8.
-fn to_json(lua: &Lua, value: &Value, out: &mut Vec<u8>, budget: &mut Budget) -> mlua::Result<()> {
-    budget.take(lua, if let Value::String(text) = value { quoted_bytes(&text.as_bytes()) } else { 16 })?;
-    match value {
-        Value::Nil | Value::LightUserData(_) => out.extend(b"null"),
-        Value::Boolean(value) => out.extend(value.to_string().bytes()),
-        Value::Number(number) if !number.is_finite() => {
-            return Err(mlua::Error::runtime("Cannot serialise number: must not be NaN or Inf"));
-        }
-        Value::Integer(_) | Value::Number(_) => out.extend_from_slice(&number_text(lua, value)?.as_bytes()),
-        Value::String(text) => quote(&text.as_bytes(), out),
-        Value::Table(table) => match places(lua, table, budget)? {
-            Some(length) => {
-                out.push(b'[');
-                for at in 1..=length {
-                    if at > 1 {
-                        out.push(b',');
-                    }
-                    let item: Value = table.raw_get(at)?;
-                    budget.deeper(|budget| to_json(lua, &item, out, budget))?;
-                }
-                out.push(b']');
-            }
-            None => {
-                let mut mark = b'{';
-                for pair in table.pairs::<Value, Value>() {
-                    let (name, value) = pair?;
-                    out.push(std::mem::replace(&mut mark, b','));
-                    match &name {
-                        Value::String(name) => {
-                            budget.take(lua, quoted_bytes(&name.as_bytes()))?;
-                            quote(&name.as_bytes(), out);
-                        }
-                        Value::Integer(_) | Value::Number(_) => quote(&number_text(lua, &name)?.as_bytes(), out),
-                        _ => {
-                            let why = "Cannot serialise table: table key must be a number or string";
-                            return Err(mlua::Error::runtime(why));
-                        }
-                    }
-                    out.push(b':');
-                    budget.deeper(|budget| to_json(lua, &value, out, budget))?;
-                }
-                out.extend(if mark == b'{' { &b"{}"[..] } else { b"}" });
-            }
-        },
-        other => {
-            let why = format!("Cannot serialise {}: type not supported", other.type_name());
-            return Err(mlua::Error::runtime(why));
-        }
-    }
-    Ok(())
+struct Encoder<'l> {
+    lua: &'l Lua,
+    /// Lua's `string.format`.
+    format: &'l Function,
+    settings: Settings,
+    out: Vec<u8>,
+    budget: Budget,
 }
 
-/// Formats a number as Lua does.
-fn number_text(lua: &Lua, number: &Value) -> mlua::Result<mlua::String> {
-    lua.coerce_string(number.clone())?.ok_or_else(|| mlua::Error::runtime("expected a number"))
+fn refused<T>(why: impl std::fmt::Display) -> mlua::Result<T> {
+    Err(mlua::Error::runtime(format!("Cannot serialise{why}")))
 }
 
-/// Returns a table's length, if it is an array.
-fn places(lua: &Lua, table: &Table, budget: &mut Budget) -> mlua::Result<Option<usize>> {
-    let (mut items, mut last) = (0, 0);
-    for pair in table.pairs::<Value, Value>() {
-        budget.take(lua, 0)?;
-        let place = match pair?.0 {
-            Value::Integer(place) => place as f64,
-            Value::Number(place) => place,
-            _ => return Ok(None),
-        };
-        if place < 1.0 || place.fract() != 0.0 {
-            return Ok(None);
+impl Encoder<'_> {
+    /// Encodes as lua-cjson does: a table whose keys are all positive integers is an array, with null for holes.
+    fn value(&mut self, value: &Value, depth: i64) -> mlua::Result<()> {
+        let Value::Table(table) = value else { return self.scalar(value) };
+        self.budget.take(self.lua, 16)?;
+        if depth > self.settings.encode_depth[0].min(DEPTH) {
+            return refused(format_args!(", excessive nesting ({depth})"));
         }
-        (items, last) = (items + 1, last.max(place as usize));
+        let Some(length) = self.length(table)? else { return self.object(table, depth) };
+        for at in 1..=length {
+            self.out.push(if at == 1 { b'[' } else { b',' });
+            self.value(&table.raw_get(at)?, depth + 1)?;
+        }
+        self.out.push(b']');
+        Ok(())
     }
-    if last > SPARSE && last > items * 2 {
-        return Err(mlua::Error::runtime("Cannot serialise table: excessively sparse array"));
+
+    fn object(&mut self, table: &Table, depth: i64) -> mlua::Result<()> {
+        let mut mark = b'{';
+        for pair in table.pairs::<Value, Value>() {
+            let (name, value) = pair?;
+            let quote: &[u8] = match name {
+                Value::String(_) => b"",
+                Value::Integer(_) | Value::Number(_) => b"\"",
+                _ => return refused(format_args!(" {}: table key must be a number or string", name.type_name())),
+            };
+            self.out.push(std::mem::replace(&mut mark, b','));
+            self.out.extend(quote);
+            self.scalar(&name)?;
+            self.out.extend(quote.iter().chain(b":"));
+            self.value(&value, depth + 1)?;
+        }
+        self.out.extend(if mark == b'{' { &b"{}"[..] } else { b"}" });
+        Ok(())
     }
-    Ok((last > 0).then_some(last))
+
+    #[inline(never)]
+    fn scalar(&mut self, value: &Value) -> mlua::Result<()> {
+        self.budget
+            .take(self.lua, if let Value::String(text) = value { quoted_bytes(&text.as_bytes()) } else { 16 })?;
+        match value {
+            Value::Nil | Value::LightUserData(_) => self.out.extend(b"null"),
+            Value::Boolean(value) => self.out.extend(value.to_string().bytes()),
+            Value::Number(number) if !number.is_finite() => match self.settings.encodes_invalid {
+                [0] => return refused(" number: must not be NaN or Inf"),
+                [1] => self.out.extend(number.to_string().to_ascii_lowercase().bytes()),
+                _ => self.out.extend(b"null"),
+            },
+            Value::Integer(_) | Value::Number(_) => {
+                let text: mlua::String = self.format.call((format!("%.{}g", self.settings.precision[0]), value))?;
+                self.out.extend_from_slice(&text.as_bytes());
+            }
+            Value::String(text) => quote(&text.as_bytes(), &mut self.out),
+            other => return refused(format_args!(" {}: type not supported", other.type_name())),
+        }
+        Ok(())
+    }
+
+    /// Returns a table's length, if it is an array.
+    #[inline(never)]
+    fn length(&mut self, table: &Table) -> mlua::Result<Option<i64>> {
+        let (mut items, mut last) = (0, 0);
+        for pair in table.pairs::<Value, Value>() {
+            self.budget.take(self.lua, 0)?;
+            let place = match pair?.0 {
+                Value::Integer(place) => place as f64,
+                Value::Number(place) => place,
+                _ => return Ok(None),
+            };
+            if place < 1.0 || place.fract() != 0.0 {
+                return Ok(None);
+            }
+            (items, last) = (items + 1, last.max(place as i64));
+        }
+        let [converts, ratio, safe] = self.settings.sparse_array;
+        match ratio > 0 && last > safe.max(items * ratio) {
+            true if converts == 0 => refused(" table: excessively sparse array"),
+            is_sparse => Ok((last > 0 && !is_sparse).then_some(last)),
+        }
+    }
 }
 
 /// The length of a text with its escapes.
@@ -134,92 +256,4 @@ fn quote(text: &[u8], out: &mut Vec<u8>) {
         }
     }
     out.push(b'"');
-}
-
-fn decode(lua: &Lua, text: &[u8]) -> mlua::Result<Value> {
-    let (mut parser, failed) = (serde_json::Deserializer::from_slice(text), RefCell::new(None));
-    let value = IntoLua { lua, failed: &failed }.deserialize(&mut parser).and_then(|it| parser.end().map(|()| it));
-    value.map_err(|why| failed.take().unwrap_or_else(|| mlua::Error::external(why)))
-}
-
-/// Builds Lua values while JSON is parsed, so that the interpreter's memory limit counts all of them.
-#[derive(Clone, Copy)]
-struct IntoLua<'l> {
-    lua: &'l Lua,
-    /// The interpreter's error, which the parser's own type cannot carry.
-    failed: &'l RefCell<Option<mlua::Error>>,
-}
-
-impl IntoLua<'_> {
-    fn carry<T, E: serde::de::Error>(self, outcome: mlua::Result<T>) -> Result<T, E> {
-        outcome.map_err(|why| {
-            self.failed.replace(Some(why));
-            E::custom("the interpreter failed")
-        })
-    }
-
-    fn insert<E: serde::de::Error>(self, table: &Table, count: usize, key: Value, value: Value) -> Result<(), E> {
-        if count.is_multiple_of(1_024) {
-            self.carry(limits::check(self.lua))?;
-        }
-        self.carry(table.raw_set(key, value))
-    }
-}
-
-impl<'de> DeserializeSeed<'de> for IntoLua<'_> {
-    type Value = Value;
-
-    fn deserialize<D: Deserializer<'de>>(self, parser: D) -> Result<Value, D::Error> {
-        parser.deserialize_any(self)
-    }
-}
-
-impl<'de> Visitor<'de> for IntoLua<'_> {
-    type Value = Value;
-
-    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("a JSON value")
-    }
-
-    fn visit_unit<E>(self) -> Result<Value, E> {
-        Ok(Value::NULL)
-    }
-
-    fn visit_bool<E>(self, value: bool) -> Result<Value, E> {
-        Ok(Value::Boolean(value))
-    }
-
-    fn visit_i64<E>(self, number: i64) -> Result<Value, E> {
-        Ok(Value::Number(number as f64))
-    }
-
-    fn visit_u64<E>(self, number: u64) -> Result<Value, E> {
-        Ok(Value::Number(number as f64))
-    }
-
-    fn visit_f64<E>(self, number: f64) -> Result<Value, E> {
-        Ok(Value::Number(number))
-    }
-
-    fn visit_str<E: serde::de::Error>(self, text: &str) -> Result<Value, E> {
-        self.carry(self.lua.create_string(text)).map(Value::String)
-    }
-
-    fn visit_seq<A: SeqAccess<'de>>(self, mut items: A) -> Result<Value, A::Error> {
-        let (table, mut count) = (self.carry(self.lua.create_table())?, 0);
-        while let Some(item) = items.next_element_seed(self)? {
-            count += 1;
-            self.insert(&table, count, Value::Number(count as f64), item)?;
-        }
-        Ok(Value::Table(table))
-    }
-
-    fn visit_map<A: MapAccess<'de>>(self, mut fields: A) -> Result<Value, A::Error> {
-        let (table, mut count) = (self.carry(self.lua.create_table())?, 0);
-        while let Some((name, value)) = fields.next_entry_seed(self, self)? {
-            count += 1;
-            self.insert(&table, count, name, value)?;
-        }
-        Ok(Value::Table(table))
-    }
 }

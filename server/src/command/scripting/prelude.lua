@@ -145,10 +145,15 @@ end
 local function listed(what)
     return function(...) return what(pack(...)) end
 end
+-- The last error of a command, and the place of its call.
+local failed, place
 local function call(tell)
     return function(...)
         local said = tell(...)
-        if type_(said) == 'table' and said.err then error_(said, 0) end
+        if type_(said) == 'table' and said.err then
+            failed, place = said, select_(2, pcall_(error_, '', 3))
+            error_(said, 0)
+        end
         return said
     end
 end
@@ -156,7 +161,7 @@ local function run(script)
     local given
     local ok, said = pcall_(function() given = script() end)
     if ok then return given, nil end
-    if type_(said) == 'table' and said.err then return nil, tostring_(said.err) end
+    if type_(said) == 'table' and said.err then return nil, tostring_(said.err), said == failed and place or nil end
     if type_(said) == 'table' then return nil, 'ERR the script failed with a table' end
     return nil, 'ERR ' .. tostring_(plain(said))
 end

@@ -42,7 +42,7 @@ pub(crate) enum KeyAccess {
     ByArguments(fn(&Arguments<'_>) -> Access),
 }
 
-fn accesses(command: &Command, arguments: &Arguments<'_>) -> (Access, Access) {
+pub(super) fn accesses(command: &Command, arguments: &Arguments<'_>) -> (Access, Access) {
     let all = match command.access {
         KeyAccess::FirstAndRest(first, rest) => return (first, rest),
         KeyAccess::All(access) => access,
@@ -53,9 +53,13 @@ fn accesses(command: &Command, arguments: &Arguments<'_>) -> (Access, Access) {
     (all, all)
 }
 
-/// `SET` reads its key only with the option `GET`.
+/// `SET` reads its key only with the option `GET` or `IFEQ`.
 pub(crate) fn of_set(arguments: &Arguments<'_>) -> Access {
-    if (3..arguments.len()).any(|at| arguments.is(at, "GET")) { Access::BOTH } else { Access::WRITE }
+    if (3..arguments.len()).any(|at| arguments.is(at, "GET") || arguments.is(at, "IFEQ")) {
+        Access::BOTH
+    } else {
+        Access::WRITE
+    }
 }
 
 /// `BITFIELD` writes its key unless it only has `GET`s.

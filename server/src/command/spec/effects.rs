@@ -1,10 +1,11 @@
 //! Classifies calls by their effect: whether they are idempotent, and whether they depend on a key's value.
 
-use replica::{ByteString, Write};
+use replica::{ByteString, Operation, Write};
 
 use crate::command::spec::flags::Flags;
 use crate::command::spec::registry::find;
-use crate::request::call::Call;
+use crate::request::arguments::Arguments;
+use crate::request::call::{self, Call};
 
 impl Call {
     /// Returns whether the call is idempotent, and so safe to retry.
@@ -32,9 +33,37 @@ impl Call {
 /// Returns whether a write is blind: correct whatever the key holds.
 pub(crate) fn only_adds(write: &Write) -> bool {
     match write {
-        Write::Call(call) => postcard::from_bytes(&call.0).is_ok_and(|call: Call| call.only_adds()),
+        Write::Call(call) => postcard::from_bytes(call::open(&call.0).1).is_ok_and(|call: Call| call.only_adds()),
         _ => true,
     }
+}
+
+/// Returns whether an operation is refused while the keys exceed their limit.
+pub(crate) fn adds_data(operation: &Operation) -> bool {
+    use Write::{Add, Increment, IncrementBy, Put, PutIfCurrent, PutObserved, Set};
+    let Operation::Write(Write::Call(call)) = operation else {
+        let Operation::Write(write) = operation else { return false };
+        return matches!(
+            write,
+            Set(_) | Put(..) | PutObserved(..) | PutIfCurrent(..) | Add(_) | Increment(..) | IncrementBy(..)
+        );
+    };
+    let call = match postcard::from_bytes(call::open(&call.0).1) {
+        Ok(Call::OnBehalfOf { call, .. }) => postcard::from_bytes(&call.0),
+        call => call,
+    };
+    match call {
+        Ok(Call::Command(words)) => any_adds_data(&[words]),
+        Ok(Call::Transaction { commands, .. }) => any_adds_data(&commands),
+        Ok(Call::Store(..) | Call::StoreAs(..)) => true,
+        _ => false,
+    }
+}
+
+/// Returns whether any of these commands is refused while the keys exceed their limit.
+pub(crate) fn any_adds_data(commands: &[Vec<ByteString>]) -> bool {
+    let mut all = commands.iter().map(|words| Arguments::kept(words));
+    all.any(|arguments| find(arguments.get(0)).is_some_and(|command| command.denies_oom(&arguments)))
 }
 
 /// Returns whether all commands of a transaction are blind writes. A TTL counts if an earlier command wrote its key,
@@ -50,7 +79,7 @@ pub(crate) fn all_add(commands: &[Vec<ByteString>]) -> bool {
 }
 
 /// Options that make a command depend on the current value, or reveal it.
-const CONDITIONS: [&str; 8] = ["NX", "XX", "GT", "LT", "CH", "GET", "INCR", "NOMKSTREAM"];
+const CONDITIONS: [&str; 9] = ["IFEQ", "NX", "XX", "GT", "LT", "CH", "GET", "INCR", "NOMKSTREAM"];
 
 /// Whether the command has this flag, and none of the options that make it conditional.
 fn is_plain(words: &[ByteString], flag: Flags) -> bool {

@@ -2,8 +2,9 @@
 
 use replica::{CellKind, Keys, Read, StoreError};
 
-use crate::command::spec::Command;
 use crate::command::spec::flags::Flags;
+use crate::command::spec::{COUNTED_PAIRS, Command};
+use crate::keyspace::stream::state;
 use crate::request::arguments::Arguments;
 use crate::resp::Reply;
 
@@ -14,6 +15,8 @@ type Notices<'k> = Vec<(&'static str, &'k [u8])>;
 #[derive(Clone, Copy)]
 pub(crate) enum Events {
     None,
+    /// The handler records all events itself, `new` and `del` too.
+    Own,
     Always(&'static str),
     /// Only if it changed something.
     IfWritten(&'static str),
@@ -32,7 +35,11 @@ pub(crate) struct Shape {
 impl Shape {
     pub(crate) fn of(keys: &Keys<'_, '_>, key: &[u8]) -> Result<Self, StoreError> {
         let found = keys.read(key, &Read::Summary)?;
-        Ok(Self { kind: found.kind, cells: found.kind.map_or(0, |kind| found.counts.of(kind)) })
+        let cells = match found.kind {
+            Some(CellKind::Entry) => state::Stream::of(&keys.read(key, &state::last_cells())?).length,
+            kind => kind.map_or(0, |kind| found.counts.of(kind)),
+        };
+        Ok(Self { kind: found.kind, cells })
     }
 }
 
@@ -84,7 +91,7 @@ impl<'k> Outcome<'_, 'k> {
         }
         self.keys.iter().filter(|changed| changed.is_new()).for_each(|changed| keys.note(changed.key, "new"));
         let events = match command.events {
-            Events::None => Vec::new(),
+            Events::None | Events::Own => Vec::new(),
             Events::Always(event) => self.on_first([(true, event)]),
             Events::IfWritten(event) => self.on_first([(self.wrote, event)]),
             Events::IfPositive(event) => self.on_first([(self.is_positive(), event)]),
@@ -151,17 +158,20 @@ pub(crate) fn mset<'k>(it: &Outcome<'_, 'k>) -> Notices<'k> {
     (1..it.arguments.len()).step_by(2).filter(|_| it.wrote).map(|at| ("set", it.arguments.get(at))).collect()
 }
 
+pub(crate) fn msetex<'k>(it: &Outcome<'_, 'k>) -> Notices<'k> {
+    let keys = COUNTED_PAIRS.of(it.arguments).unwrap_or_default();
+    let expires = it.has_word(2 + 2 * keys.len(), TTL_OPTIONS);
+    let set = keys.into_iter().filter(|_| it.wrote && it.key_is(2, |first| first.after.kind.is_some()));
+    set.flat_map(|key| [("set", key), ("expire", key)].into_iter().take(1 + usize::from(expires))).collect()
+}
+
 pub(crate) fn expire<'k>(it: &Outcome<'_, 'k>) -> Notices<'k> {
     it.on_first([(it.is_positive() && it.first_exists(), "expire")])
 }
 
-// A key that `RENAME`, `COPY` or `RESTORE` replaces counts as new.
+// A key that `RENAME` or `RESTORE` replaces counts as new.
 pub(crate) fn rename<'k>(it: &Outcome<'_, 'k>) -> Notices<'k> {
     it.on([(it.wrote && it.existed(2), "new", 2), (it.wrote, "rename_from", 1), (it.wrote, "rename_to", 2)])
-}
-
-pub(crate) fn copy<'k>(it: &Outcome<'_, 'k>) -> Notices<'k> {
-    it.on([(it.wrote && it.existed(2), "new", 2), (it.wrote, "copy_to", 2)])
 }
 
 pub(crate) fn restore<'k>(it: &Outcome<'_, 'k>) -> Notices<'k> {

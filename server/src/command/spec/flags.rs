@@ -20,7 +20,7 @@ const NAMED: &[(&str, Flags)] = &[
     ("in-turn", Flags::IN_TURN),
     ("anywhere", Flags::ANYWHERE),
     ("all-keys", Flags::ALL_KEYS),
-    ("denyoom", Flags(0)),
+    ("denyoom", Flags::DENY_OOM),
     ("fast", Flags(0)),
     ("loading", Flags(0)),
     ("stale", Flags(0)),
@@ -72,6 +72,13 @@ impl Flags {
     /// Its arguments are channels that it subscribes to.
     pub(crate) const SUBSCRIBES: Self = Self(1 << 20);
 
+    /// It may add data, and is refused while the keys exceed their limit.
+    pub(crate) const DENY_OOM: Self = Self(1 << 21);
+    /// It does not count as a use of its keys.
+    pub(crate) const NO_TOUCH: Self = Self(1 << 22);
+    /// It describes the node that runs it and changes nothing, so a script may call it.
+    pub(crate) const DESCRIBES_NODE: Self = Self(1 << 23);
+
     /// The bits of these names. An unknown name fails the build.
     pub(super) const fn named(names: &[&str]) -> Self {
         let [name, rest @ ..] = names else { return Self(0) };
@@ -82,7 +89,7 @@ impl Flags {
         NAMED[at].1.and(Self::named(rest))
     }
 
-    pub(super) const fn and(self, other: Self) -> Self {
+    pub(crate) const fn and(self, other: Self) -> Self {
         Self(self.0 | other.0)
     }
 

@@ -52,6 +52,13 @@ static REGISTRY: OnceLock<Registry> = OnceLock::new();
 
 /// Fills the registry. Only the first call has an effect.
 pub(crate) fn fill(commands: Vec<&'static Command>, reentry: Reentry) {
+    let mut next = 0;
+    let numbered = |command: &Command| -> &'static Command {
+        let number = next;
+        next += 1 + command.subcommands.len() as u16;
+        Box::leak(Box::new(Command { number, ..*command }))
+    };
+    let commands: Vec<_> = commands.into_iter().map(numbered).collect();
     let by_name = commands.iter().filter_map(|it| Some((name_of(it.name.as_bytes())?, *it))).collect();
     REGISTRY.get_or_init(|| Registry { commands, by_name, reentry });
 }

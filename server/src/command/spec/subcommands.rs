@@ -82,7 +82,8 @@ pub(crate) const CLUSTER: &[Subcommand] = &[
 pub(crate) const COMMAND: &[Subcommand] = &[
     sub("COUNT", 2, PLAIN, NO_KEYS),
     sub("DOCS", -2, PLAIN, NO_KEYS),
-    sub("GETKEYS", -4, PLAIN, NO_KEYS),
+    sub("GETKEYS", -3, PLAIN, NO_KEYS),
+    sub("GETKEYSANDFLAGS", -3, PLAIN, NO_KEYS),
     sub("INFO", -2, PLAIN, NO_KEYS),
     sub("LIST", -2, PLAIN, NO_KEYS),
     HELP,
@@ -141,6 +142,17 @@ pub(crate) const SCRIPT: &[Subcommand] = &[
     sub("FLUSH", -2, NOSCRIPT, NO_KEYS),
     sub("KILL", 2, NOSCRIPT, NO_KEYS),
     sub("LOAD", 3, NOSCRIPT, NO_KEYS),
+    HELP,
+];
+pub(crate) const SENTINEL: &[Subcommand] = &[
+    sub("CKQUORUM", 3, NOSCRIPT, NO_KEYS),
+    sub("GET-MASTER-ADDR-BY-NAME", 3, NOSCRIPT, NO_KEYS),
+    sub("MASTER", 3, NOSCRIPT, NO_KEYS),
+    sub("MASTERS", 2, NOSCRIPT, NO_KEYS),
+    sub("MYID", 2, NOSCRIPT, NO_KEYS),
+    sub("REPLICAS", 3, NOSCRIPT, NO_KEYS),
+    sub("SENTINELS", 3, NOSCRIPT, NO_KEYS),
+    sub("SLAVES", 3, NOSCRIPT, NO_KEYS),
     HELP,
 ];
 pub(crate) const SLOWLOG: &[Subcommand] =

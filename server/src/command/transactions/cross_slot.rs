@@ -1,20 +1,20 @@
 //! Transactions whose keys are in several slots.
 //!
 //! The commands of each partition form one atomic batch, and the batches are independent. A command whose own keys span
-//! partitions (`MSET`, `SINTER`, `RENAME`) runs alone, after the commands before it.
+//! partitions (`MSET`, `RENAME`, `FLUSHDB`) runs alone, after the commands before it.
 //!
 //! This exists because many clients send a transaction where they only need a pipeline, as redis-py does by default.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
-use replica::{Answer, ByteString, Operation, PartitionId, Request};
+use replica::{Answer, ByteString, Namespace, Operation, PartitionId, Request};
 
-use crate::command::data::sorting::reads_other_slots;
 use crate::command::limits::check_name;
 use crate::command::requests::{Deciding, decide, note_all, reads_first, request};
 use crate::command::spec::registry::find;
 use crate::command::spec::registry::reentry;
+use crate::command::transactions::{selected, uses_other_slots};
 use crate::node::Node;
 use crate::request::arguments::Arguments;
 use crate::request::call::{self, Call};
@@ -29,16 +29,22 @@ const CROSS_SLOT_COMMANDS: usize = 1_024;
 /// Commands that run concurrently, with their positions in the transaction.
 enum Stage {
     /// One batch for each partition, with the positions of its replies.
-    Batches(Vec<(Deciding, Vec<usize>)>),
+    Batches(Vec<(Deciding, Places)>),
     /// One command whose keys span partitions.
     Apart(usize, Step),
 }
 
+/// The position of each command of a batch in the transaction; `None` for a `SELECT` that the batch has added.
+type Places = Vec<Option<usize>>;
+
 /// Commands on keys of one partition.
 #[derive(Default)]
 struct Batch {
+    /// The stored names of its keys.
     keys: Vec<Vec<u8>>,
-    places: Vec<usize>,
+    /// The database at its end, unless it is the connection's.
+    database: Option<Namespace>,
+    places: Places,
     commands: Vec<Vec<ByteString>>,
 }
 
@@ -47,7 +53,7 @@ struct Batch {
 /// # Errors
 /// A reply that refuses the whole transaction; nothing was changed.
 pub(crate) fn exec(commands: Vec<Vec<ByteString>>, session: &mut Session, node: &Arc<Node>) -> Result<Step, Reply> {
-    let (count, mut apart) = (commands.len(), 0);
+    let (count, mut apart, mut database) = (commands.len(), 0, session.database);
     let (mut stages, mut batches) = (VecDeque::new(), BTreeMap::<PartitionId, Batch>::new());
     for (place, kept) in commands.into_iter().enumerate() {
         let arguments = Arguments::kept(&kept);
@@ -56,8 +62,9 @@ pub(crate) fn exec(commands: Vec<Vec<ByteString>>, session: &mut Session, node: 
         let keys = command.and_then(|command| command.keys_in(&arguments).ok()).unwrap_or_default();
         keys.iter().try_for_each(|key| check_name(node, key))?;
         let at = keys.first().map(|key| node.slots.partition_of(key));
-        if let Some(command) = command.filter(|_| {
-            keys.iter().any(|key| Some(node.slots.partition_of(key)) != at) || reads_other_slots(&arguments, node)
+        if let Some(command) = command.filter(|command| {
+            keys.iter().any(|key| Some(node.slots.partition_of(key)) != at)
+                || uses_other_slots(command, &arguments, node)
         }) {
             apart += 1;
             if apart > CROSS_SLOT_COMMANDS {
@@ -66,9 +73,9 @@ pub(crate) fn exec(commands: Vec<Vec<ByteString>>, session: &mut Session, node: 
                 )));
             }
             // Commands do not block inside a transaction.
-            let id = std::mem::take(&mut session.id);
+            let before = (std::mem::take(&mut session.id), std::mem::replace(&mut session.database, database));
             let step = (reentry().start)(command, &arguments, session, node);
-            session.id = id;
+            (session.id, session.database) = before;
             match &step {
                 // Refuse an unsupported command before anything has run.
                 Step::Reply(Reply::Error(why)) if why.starts_with("CROSSSLOT") => return Err(Reply::cross_slot()),
@@ -83,8 +90,14 @@ pub(crate) fn exec(commands: Vec<Vec<ByteString>>, session: &mut Session, node: 
         // A keyless command joins any batch.
         let at = at.or_else(|| batches.keys().next().copied()).unwrap_or_else(|| node.slots.partition_of(b""));
         let batch = batches.entry(at).or_default();
-        batch.keys.extend(keys.into_iter().map(<[u8]>::to_vec));
-        batch.places.push(place);
+        if batch.database.unwrap_or(session.database) != database {
+            batch.places.push(None);
+            batch.commands.push(vec!["SELECT".into(), database.to_string().into()]);
+        }
+        database = selected(&arguments, node).unwrap_or(database);
+        batch.database = Some(database);
+        batch.keys.extend(keys.into_iter().map(|key| database.stored(key).into_owned()));
+        batch.places.push(Some(place));
         batch.commands.push(kept);
     }
     stages.push_back(Stage::of(batches, session, node));
@@ -93,16 +106,16 @@ pub(crate) fn exec(commands: Vec<Vec<ByteString>>, session: &mut Session, node: 
 
 impl Stage {
     fn of(batches: BTreeMap<PartitionId, Batch>, session: &Session, node: &Node) -> Self {
-        let asked = batches.into_iter().map(|(partition, Batch { keys, places, commands })| {
+        let asked = batches.into_iter().map(|(partition, Batch { keys, places, commands, .. })| {
             let call = Call::Transaction { watched: Vec::new(), commands }.on_behalf_of(&session.user);
-            let key = keys.first().map_or(&b""[..], Vec::as_slice);
+            let key = keys.first().map_or(&b""[..], |name| Namespace::split(name).1);
             let asked = request(session, node, key, Operation::Write(call.to_write()));
             let reads = reads_first(session.quorums, node, key);
             (Deciding { asked: Request { partition, ..asked }, keys, reads }, places)
         });
-        let mut batches: Vec<(Deciding, Vec<usize>)> = asked.collect();
+        let mut batches: Vec<(Deciding, Places)> = asked.collect();
         // Keep receipts in the order of the commands.
-        batches.sort_by_key(|(_, places)| places.first().copied());
+        batches.sort_by_key(|(_, places)| places.iter().flatten().next().copied());
         Stage::Batches(batches)
     }
 }
@@ -115,7 +128,7 @@ fn go_on(mut stages: VecDeque<Stage>, mut replies: Vec<Reply>, last: LastWrite, 
             go_on(stages, replies, last, node)
         }),
         Some(Stage::Batches(batches)) => {
-            let (requests, places): (Vec<_>, Vec<Vec<usize>>) = batches.into_iter().unzip();
+            let (requests, places): (Vec<_>, Vec<Places>) = batches.into_iter().unzip();
             let keys = requests.iter().map(|deciding| deciding.asked.key.clone()).collect();
             decide(
                 requests,
@@ -129,10 +142,12 @@ fn go_on(mut stages: VecDeque<Stage>, mut replies: Vec<Reply>, last: LastWrite, 
                         };
                         match said {
                             Reply::Array(said) if said.len() == places.len() => {
-                                places.iter().zip(said).for_each(|(place, reply)| replies[*place] = reply);
+                                let placed =
+                                    places.iter().zip(said).filter_map(|(place, reply)| Some(((*place)?, reply)));
+                                placed.for_each(|(place, reply)| replies[place] = reply);
                             }
                             // The whole batch failed.
-                            other => places.iter().for_each(|place| replies[*place] = other.clone()),
+                            other => places.iter().flatten().for_each(|place| replies[*place] = other.clone()),
                         }
                     }
                     go_on(stages, replies, last, node)

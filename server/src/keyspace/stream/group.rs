@@ -4,7 +4,7 @@
 //! ```text
 //! 'G'                             -> nothing      the stream has had groups
 //! 'g' group                       -> Progress     the last delivered id, and the entries read (progress.rs)
-//! 'c' length:4 group consumer     -> Consumer     length: the group's, big-endian
+//! 'c' length:4 group consumer     -> Activity     length: the group's, big-endian
 //! 'p' length:4 group id:16        -> Delivery     a pending entry: delivered, not acknowledged
 //! ```
 //! Both sides of a netsplit may deliver an entry, so delivery is at least once. Of concurrent notes, the later wins.
@@ -26,6 +26,22 @@ pub use crate::keyspace::stream::progress::Progress;
 pub struct Consumer {
     /// The time of its last delivery, or of its creation, in Unix milliseconds.
     pub seen_ms: u64,
+}
+
+/// The times of a consumer, in Unix milliseconds. An earlier release reads and writes only the first, as a [`Consumer`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(crate) struct Activity {
+    /// Its last attempt to read or claim.
+    pub(crate) seen_ms: u64,
+    /// Its last delivery.
+    pub(crate) active_ms: Option<u64>,
+}
+
+impl Activity {
+    fn of(cell: &CellState) -> Option<Self> {
+        let earlier = latest(cell).map(|Consumer { seen_ms }| Self { seen_ms, active_ms: Some(seen_ms) });
+        latest(cell).or(earlier)
+    }
 }
 
 /// A pending entry: delivered and not yet acknowledged.
@@ -133,6 +149,10 @@ impl Notes {
         self.put.push(note(within(b'c', group, name), &Consumer { seen_ms: now_ms }));
     }
 
+    pub(crate) fn activity(&mut self, group: &[u8], name: &[u8], activity: Activity) {
+        self.put.push(note(within(b'c', group, name), &activity));
+    }
+
     /// Records a pending entry.
     pub fn delivery(&mut self, group: &[u8], id: EntryId, delivery: &Delivery) {
         self.put.push(note(within(b'p', group, &id.name().0), delivery));
@@ -200,6 +220,12 @@ impl Group<'_> {
         self.get(within(b'c', self.name, name), keys)
     }
 
+    /// Returns the times of one of the group's consumers.
+    pub(crate) fn activity(&self, name: &[u8], keys: &Keys<'_, '_>) -> Result<Option<Activity>, StoreError> {
+        let id = CellId { kind: CellKind::Note, name: within(b'c', self.name, name) };
+        Ok(keys.read(self.key, &Read::Cells(vec![id.clone()]))?.cell(&id).and_then(Activity::of))
+    }
+
     /// Returns the delivery of a pending entry.
     ///
     /// # Errors
@@ -232,10 +258,14 @@ impl Group<'_> {
     /// # Errors
     /// As [`Group::progress`].
     pub fn consumers(&self, keys: &Keys<'_, '_>) -> Result<Vec<(Vec<u8>, Consumer)>, StoreError> {
+        Ok(self.activities(keys)?.into_iter().map(|(name, it)| (name, Consumer { seen_ms: it.seen_ms })).collect())
+    }
+
+    pub(crate) fn activities(&self, keys: &Keys<'_, '_>) -> Result<Vec<(Vec<u8>, Activity)>, StoreError> {
         let mut consumers = Vec::new();
         let prefix = within(b'c', self.name, b"");
         walk(self.key, &prefix, &prefix, keys, &mut |name, cell| {
-            consumers.extend(latest(cell).map(|consumer| (name.to_vec(), consumer)));
+            consumers.extend(Activity::of(cell).map(|consumer| (name.to_vec(), consumer)));
             ControlFlow::Continue(())
         })?;
         Ok(consumers)

@@ -4,7 +4,7 @@
 //! entries up to an id that its writer knew of, and an entry is unread while no mark of any sibling covers it.
 //!
 //! ```text
-//! note = postcard of Progress, postcard of the marks
+//! note = postcard of Progress, postcard of the marks, postcard of EntriesRead
 //! ```
 //! An earlier release reads only the first part, and writes only that: it covers everything up to its id.
 
@@ -53,18 +53,28 @@ impl Mark {
 #[derive(Debug, Default)]
 pub(crate) struct Searches(RandomState, Mutex<HashMap<u64, Mark>>);
 
+/// The `entries-read` of a group.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum EntriesRead {
+    /// It is counted as in Redis, where it may be unknown.
+    Counted(Option<u64>),
+    /// A merge or an earlier release has spoilt the count. It follows from the unread entries.
+    Derived,
+}
+
 /// The marks of one group.
 pub(crate) struct Marks {
     /// The highest id that it was given.
     pub(crate) last: EntryId,
+    pub(crate) read: EntriesRead,
     marks: Vec<Mark>,
     /// The dots of its note.
     version: Vec<Dot>,
 }
 
-fn note(last: EntryId, marks: &[Mark]) -> ByteString {
+fn note(last: EntryId, marks: &[Mark], read: EntriesRead) -> ByteString {
     // Writing into memory does not fail for such types.
-    ByteString(postcard::to_allocvec(&(Progress { last }, marks)).unwrap_or_default())
+    ByteString(postcard::to_allocvec(&(Progress { last }, marks, read)).unwrap_or_default())
 }
 
 fn marks_in(note: &[u8]) -> Vec<Mark> {
@@ -72,18 +82,28 @@ fn marks_in(note: &[u8]) -> Vec<Mark> {
     postcard::from_bytes(rest).unwrap_or_else(|_| vec![Mark { last, seen: None, unread: Vec::new() }])
 }
 
+fn read_in(note: &[u8]) -> EntriesRead {
+    postcard::from_bytes::<(Progress, Vec<Mark>, _)>(note).map_or(EntriesRead::Derived, |(.., read)| read)
+}
+
 impl Marks {
     /// Reads a group's note.
     pub(crate) fn of(cell: &CellState) -> Option<Self> {
-        let marks: Vec<Mark> =
-            reading::siblings(&cell.live).iter().flat_map(|sibling| marks_in(&sibling.value)).collect();
+        let siblings = reading::siblings(&cell.live);
+        let marks: Vec<Mark> = siblings.iter().flat_map(|sibling| marks_in(&sibling.value)).collect();
+        let read = if let [only] = &siblings[..] { read_in(&only.value) } else { EntriesRead::Derived };
         let last = marks.iter().map(|mark: &Mark| mark.last).max()?;
-        Some(Self { last, marks, version: cell.live.dots().copied().collect() })
+        Some(Self { last, read, marks, version: cell.live.dots().copied().collect() })
     }
 
     /// The note of a group that skips what is seen up to an id.
-    pub(crate) fn skipping(last: EntryId, keys: &Keys<'_, '_>) -> ByteString {
-        note(last, &[Mark::now(last, keys)])
+    pub(crate) fn skipping(last: EntryId, read: EntriesRead, keys: &Keys<'_, '_>) -> ByteString {
+        note(last, &[Mark::now(last, keys)], read)
+    }
+
+    /// The note of a group of another server, which has read everything up to an id.
+    pub(crate) fn foreign(last: EntryId, read: Option<u64>) -> ByteString {
+        note(last, &[Mark { last, seen: None, unread: Vec::new() }], EntriesRead::Counted(read))
     }
 
     pub(crate) fn is_unread(&self, id: EntryId, entry: &CellState) -> bool {
@@ -92,13 +112,13 @@ impl Marks {
 
     /// The note for a copy of the stream, given its unread entries up to the last id, in their order.
     pub(crate) fn for_copy(&self, late: Vec<EntryId>) -> ByteString {
-        note(self.last, &[Mark { last: self.last, seen: None, unread: late }])
+        note(self.last, &[Mark { last: self.last, seen: None, unread: late }], self.read)
     }
 
     /// Ties the note of a copy to the entries that were just written, so that it covers no concurrent ones.
     pub(crate) fn adopted(copied: &[u8], keys: &Keys<'_, '_>) -> Option<ByteString> {
         let Mark { last, unread, .. } = marks_in(copied).into_iter().max_by_key(|mark| mark.last)?;
-        Some(note(last, &[Mark { unread, ..Mark::now(last, keys) }]))
+        Some(note(last, &[Mark { unread, ..Mark::now(last, keys) }], read_in(copied)))
     }
 
     /// Visits the unread entries in their order. O(visited) as long as only one node writes, else O(entries) once.
@@ -165,7 +185,7 @@ impl Marks {
         let last = self.last.max(new.last);
         self.marks.retain(|mark| mark.last > new.last);
         self.marks.push(new);
-        note(last, &self.marks)
+        note(last, &self.marks, self.read)
     }
 }
 

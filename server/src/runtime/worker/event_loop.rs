@@ -5,23 +5,25 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use replica::{Event, Message, Settings, TICK_MS};
-use tokio::net::TcpStream;
+use replica::{Event, Message, PartitionId, Settings, TICK_MS};
+use tokio::net::{TcpStream, UnixStream};
 use tokio::sync::mpsc::UnboundedReceiver;
-use tokio_rustls::TlsAcceptor;
 
+use crate::clients::ConnectionPermit;
 use crate::clients::admission::HELD_BYTES;
 use crate::error::Error;
+use crate::net::arrival::Accepted;
 use crate::node::Node;
-use crate::node::mailbox::ToWorker;
+use crate::node::mailbox::{FromPeer, ToWorker};
 use crate::os::clock;
-use crate::runtime::worker::settings::settings;
+use crate::runtime::worker::settings::{cache_bytes, settings};
+use crate::runtime::worker::shards::{Shard, Shards};
 use crate::runtime::worker::{TURN_MESSAGES, Waiter, Worker, WorkerRef};
 use crate::storage::disk::Progress;
-use crate::storage::disk::view::{CACHE_BYTES, Piece};
+use crate::storage::disk::view::Piece;
 
 /// The function that serves a client's connection until it closes.
-type Serve<F> = fn(TcpStream, Option<TlsAcceptor>, WorkerRef, Arc<Node>) -> F;
+type Serve<F> = fn(Accepted, WorkerRef, Arc<Node>) -> F;
 
 /// The worker yields to its connections after processing its mailbox for this long. The last message may overrun.
 const TURN_TIME: Duration = Duration::from_millis(5);
@@ -29,20 +31,17 @@ const TURN_TIME: Duration = Duration::from_millis(5);
 /// The time per turn for low-priority messages. The last message may overrun.
 const TURN_OF_BULK: Duration = Duration::from_millis(1);
 
-/// With less, a worker would spend its time on checkpoints.
-const LEAST_CACHE_BYTES: usize = 1024 * 1024;
-
 const TICKS_PER_SECOND: u64 = 1_000 / TICK_MS;
 
 /// Runs a worker on this thread until the process ends.
 pub(crate) async fn run<F: Future<Output = ()> + 'static>(
     index: usize,
-    node: Arc<Node>,
+    (node, shards): (Arc<Node>, Shards),
     mut inbox: UnboundedReceiver<ToWorker>,
     serve: Serve<F>,
     ready: impl FnOnce(),
 ) -> Result<(), Error> {
-    let worker = WorkerRef(Rc::new(RefCell::new(Worker::new(index, node)?)), Rc::default());
+    let worker = WorkerRef(Rc::new(RefCell::new(Worker::new(index, node, shards)?)), Rc::default());
     ready();
     let mut ticks = tokio::time::interval(Duration::from_millis(TICK_MS));
     ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Skip);
@@ -93,7 +92,10 @@ impl WorkerRef {
                 let worker = &mut *self.0.borrow_mut();
                 worker.bulk.is_disk_on = true;
                 let (Progress::Readable(seq) | Progress::Flushed(seq)) = progress;
-                worker.disk.readable(seq);
+                let mut shard = worker.shards.lock(worker.index);
+                shard.disk.readable(seq);
+                worker.backlog_bytes = shard.disk.backlog_bytes();
+                drop(shard);
                 if matches!(progress, Progress::Flushed(_)) {
                     worker.handle(Event::Flushed(seq));
                 }
@@ -118,19 +120,19 @@ impl WorkerRef {
                 }
             }
             ToWorker::Accept(stream, tls, seat) => {
-                let (worker, node) = (self.clone(), Arc::clone(&self.0.borrow().node));
-                match TcpStream::from_std(stream) {
-                    Ok(stream) => drop(tokio::task::spawn_local(async move {
-                        let _seat = seat;
-                        serve(stream, tls, worker, node).await;
-                    })),
-                    Err(why) => tracing::warn!("a connection could not be served: {why}"),
-                }
+                self.accept(TcpStream::from_std(stream).map(|stream| Accepted::Tcp(stream, tls)), seat, serve);
             }
+            ToWorker::AcceptUnix(stream, seat) => {
+                self.accept(UnixStream::from_std(stream).map(Accepted::Unix), seat, serve)
+            }
+            // The task that asked ends only with the process.
+            ToWorker::Evict(keys, done) => drop(done.send(self.0.borrow_mut().evict(keys))),
+            ToWorker::Release(partitions) => self.0.borrow_mut().release(partitions),
             ToWorker::HandOver(done) => {
                 let worker = &mut *self.0.borrow_mut();
                 worker.send_turn();
-                let rest = worker.disk.rest();
+                let mut shard = worker.shards.lock(worker.index);
+                let rest = shard.disk.rest();
                 worker.node.peers.after_sending(move || {
                     rest.into_iter().for_each(Piece::submit);
                     // The caller may have given up.
@@ -141,11 +143,27 @@ impl WorkerRef {
         }
     }
 
+    fn accept<F: Future<Output = ()> + 'static>(
+        &self,
+        client: std::io::Result<Accepted>,
+        seat: ConnectionPermit,
+        serve: Serve<F>,
+    ) {
+        let (worker, node) = (self.clone(), Arc::clone(&self.0.borrow().node));
+        match client {
+            Ok(client) => drop(tokio::task::spawn_local(async move {
+                let _seat = seat;
+                serve(client, worker, node).await;
+            })),
+            Err(why) => tracing::warn!("a connection could not be served: {why}"),
+        }
+    }
+
     /// Processes low-priority messages: at least one, and more while the inbox is empty.
     fn take_bulk(&self, inbox: &UnboundedReceiver<ToWorker>) {
         let until = Instant::now() + TURN_OF_BULK;
         let worker = &mut *self.0.borrow_mut();
-        while let Some(sent) = worker.bulk.next(worker.disk.staged_bytes()) {
+        while let Some(sent) = worker.next_bulk() {
             worker.hear(sent);
             if !inbox.is_empty() || Instant::now() > until {
                 break;
@@ -164,7 +182,7 @@ impl WorkerRef {
 
     fn has_bulk(&self) -> bool {
         let worker = self.0.borrow();
-        worker.bulk.has_any(worker.disk.staged_bytes())
+        worker.bulk.has_any(worker.shards.lock(worker.index).disk.staged_bytes())
     }
 
     fn tick(&self) {
@@ -174,29 +192,64 @@ impl WorkerRef {
         if worker.ticks.is_multiple_of(TICKS_PER_SECOND) {
             if worker.index == 0 {
                 worker.node.stats.note_second();
+                worker.node.clients.close_idle(worker.node.config.idle_s.get());
                 while worker.node.clients.keep_within(worker.node.config.clients_bytes.get()) {
                     worker.node.stats.evict_client();
                 }
             }
-            worker.node.live_bytes.note(worker.index, worker.core.live_bytes());
+            let core = &mut worker.shards.lock(worker.index).core;
+            worker.node.live_bytes.note(worker.index, core.live_bytes());
             let config = &worker.node.config;
             let limit = Duration::from_millis(config.stream_latency_ms.get());
             worker.throttle.follow(
                 &worker.node.latencies,
-                worker.core.take_streamed(),
+                core.take_streamed(),
                 limit,
                 config.stream_bytes_per_s.get(),
             );
         }
         let stream_bytes_per_s = worker.throttle.bytes_per_s() / worker.node.workers() as u64;
-        worker.core.set(Settings { stream_bytes_per_s, ..settings(&worker.node) });
-        let cache_bytes = worker.node.config.cache_bytes.get() as usize / worker.node.workers();
-        worker.disk.limit_memory(if cache_bytes == 0 { CACHE_BYTES } else { cache_bytes.max(LEAST_CACHE_BYTES) });
+        {
+            let Shard { core, disk } = &mut *worker.shards.lock(worker.index);
+            core.set(Settings { stream_bytes_per_s, ..settings(&worker.node) });
+            disk.limit_memory(cache_bytes(&worker.node));
+        }
         worker.handle(Event::Tick);
-        worker.node.stats.end_keys(worker.core.take_ended_keys());
-        worker.node.stats.hedge(worker.core.take_hedges());
-        let standing = worker.core.take_standing();
+        let core = &mut worker.shards.lock(worker.index).core;
+        worker.node.memory.note(worker.index, core.usage());
+        worker.node.memory.note_keys(worker.index, core.live_keys());
+        worker.node.stats.end_keys(core.take_ended_keys());
+        worker.node.stats.hedge(core.take_hedges());
+        let standing = core.take_standing();
         worker.node.peers.note_standing(std::mem::replace(&mut worker.standing_bytes, standing.bytes), standing);
-        worker.node.scrubs.note(worker.index, worker.core.scrubs());
+        worker.node.scrubs.note(worker.index, core.scrubs());
+    }
+}
+
+impl Worker {
+    fn next_bulk(&mut self) -> Option<FromPeer> {
+        self.bulk.next(self.shards.lock(self.index).disk.staged_bytes())
+    }
+
+    /// Evicts these keys in turn until the node has room. Returns how many it removed.
+    fn evict(&mut self, keys: Vec<(PartitionId, Vec<u8>)>) -> usize {
+        let (now, mut evicted) = (self.now_at(Instant::now()), 0);
+        for (partition, key) in keys {
+            if self.node.share_to_evict() == 0.0 {
+                break;
+            }
+            let mut shard = self.shards.lock(self.index);
+            let Shard { core, disk } = &mut *shard;
+            let is_removed = core.evict(now, (partition, &key), disk, &mut self.actions);
+            self.backlog_bytes = shard.commit((self.index, &self.node), &mut self.actions, &mut self.jobs, None);
+            drop(shard);
+            self.act();
+            if is_removed {
+                self.node.stats.evict_key();
+                self.node.notifications.tell("evicted", &key, &self.node);
+                evicted += 1;
+            }
+        }
+        evicted
     }
 }

@@ -5,7 +5,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use replica::{Answer, Operation, PartitionId, Request, Write};
+use replica::{Answer, Operation, PartitionId, Request};
 use smallvec::SmallVec;
 
 use crate::clients::Client;
@@ -14,6 +14,7 @@ use crate::command::rounds;
 use crate::node::Node;
 use crate::node::budget::Budget;
 use crate::request::background::{Background, LARGE_CELLS};
+use crate::request::call::Across;
 use crate::request::session_clock::Seen;
 use crate::request::step::{Finish, Step};
 use crate::resp::{Protocol, Reply};
@@ -27,6 +28,14 @@ fn is_large(reply: &Reply) -> bool {
         Reply::Map(all) => all.len() > LARGE_CELLS,
         _ => false,
     }
+}
+
+fn walks(operation: &Operation) -> bool {
+    matches!(operation, Operation::Scan { .. })
+}
+
+fn clears(operation: &Operation) -> bool {
+    matches!(operation, Operation::Write(write) if write.clears())
 }
 
 /// A command in flight, and the destination of its reply.
@@ -43,6 +52,8 @@ pub struct InFlight {
     pub now: Instant,
     /// Its group, for the latency histograms.
     pub family: Family,
+    /// Its number in the command statistics.
+    pub(crate) counted_as: Option<u16>,
     /// The command's name and first argument, as far as the slow log shows them.
     pub what: SmallVec<[u8; 48]>,
     /// The client that sent it.
@@ -97,6 +108,7 @@ impl InFlight {
         if let [Reply::Error(text)] = replies {
             node.stats.error(text);
         }
+        node.stats.calls.note(self.counted_as, took, matches!(replies, [Reply::Error(_)]));
     }
 }
 
@@ -152,6 +164,7 @@ impl Gather {
             // Time spent blocked does not count as latency.
             Step::Wait(future) => {
                 let (is_heard, node, client) = (begun.is_heard, Arc::clone(node), Arc::clone(&begun.client));
+                let counted_as = begun.counted_as;
                 let reply = async move {
                     let waits = client.begin_to_wait();
                     let reply = future.await;
@@ -159,6 +172,7 @@ impl Gather {
                     if let Reply::Error(text) = &reply {
                         node.stats.error(text);
                     }
+                    node.stats.calls.note(counted_as, Duration::ZERO, reply.is_error());
                     is_heard.then_some(reply)
                 };
                 begun.outbox.wait(begun.slot, begun.protocol, reply);
@@ -198,8 +212,7 @@ impl Gather {
                     return Self::go_on(next, begun, budget, node, worker);
                 }
                 let is_at_once = |request: &Request| {
-                    !matches!(request.operation, Operation::Scan { .. } | Operation::Write(Write::Clear))
-                        && worker.may_start_now(request)
+                    !walks(&request.operation) && !clears(&request.operation) && worker.may_start_now(request)
                 };
                 let partitions = begun.seen.is_some().then(|| requests.iter().map(|it| it.partition).collect());
                 // Most commands are one request, which often needs no other node: it then needs no gathering.
@@ -214,9 +227,16 @@ impl Gather {
                             let next = finish(vec![budget.admit(answer)], node);
                             Self::go_on(next, begun, budget.next_round(), node, worker);
                         }
-                        Err(id) => worker.await_answer(id, Self::new((1, None), finish, begun, budget, node)),
+                        Err(id) => {
+                            // Later commands must not overtake a cross-slot call that has yet to be executed.
+                            begun.outbox.in_turn.set(begun.outbox.in_turn.get() || worker.has_crossings());
+                            worker.await_answer(id, Self::new((1, None), finish, begun, budget, node));
+                        }
                     };
                 }
+                let is_across = requests.iter().any(|request| Across::is(&request.operation));
+                begun.outbox.in_turn.set(begun.outbox.in_turn.get() || is_across);
+                begun.outbox.is_scattered.set(true);
                 let gather = Self::new((requests.len(), partitions), finish, begun, budget, node);
                 for (place, request) in requests.into_iter().enumerate() {
                     worker.ask(request, &gather, place);
@@ -259,10 +279,10 @@ impl Gather {
             begun.turn.crowd().note(begun.now.duration_since(begun.at));
             let answers = self.answers.take().into_iter().flatten().collect();
             let (next, budget) = (finish(answers, &self.node), self.budget.next_round());
-            let walks = next.asks_only(|operation| matches!(operation, Operation::Scan { .. }));
+            let walks = next.asks_only(walks);
             if walks && begun.client.has_left() {
                 // No client would read the result.
-            } else if walks || next.asks_only(|operation| matches!(operation, Operation::Write(Write::Clear))) {
+            } else if walks || next.asks_only(clears) {
                 // A single node answers each round at once, so yield: other clients would wait for the last round.
                 let (node, worker) = (Arc::clone(&self.node), worker.clone());
                 tokio::task::spawn_local(async move {

@@ -4,9 +4,27 @@ use replica::{RetryPolicy, Settings};
 
 use crate::node::{Node, budget};
 use crate::storage::disk::Durability;
+use crate::storage::disk::view::CACHE_BYTES;
 
 /// Work on more records than this, about 10 ms of it, leaves the worker's thread.
 const JOB_RECORDS: u64 = 16_384;
+
+/// With less, a worker would spend its time on checkpoints.
+const LEAST_CACHE_BYTES: usize = 1024 * 1024;
+
+/// The pace of the first scrub if the keys have a limit: until it ends, their size is not known.
+const MEASURING_BYTES_PER_S: u64 = 128 * 1024 * 1024;
+
+/// Returns one worker's memory for hot records. Under `maxmemory` the default is at most that limit, and an eighth of it
+/// if the engine has all records in memory too.
+pub(super) fn cache_bytes(node: &Node) -> usize {
+    let share = |bytes: u64| (bytes as usize / node.workers()).max(LEAST_CACHE_BYTES);
+    match (node.config.cache_bytes.get(), node.config.max_memory.get()) {
+        (0, 0) => CACHE_BYTES,
+        (0, limit) => share(if node.options.is_in_memory() { limit / 8 } else { limit }).min(CACHE_BYTES),
+        (bytes, _) => share(bytes),
+    }
+}
 
 pub(super) fn settings(node: &Node) -> Settings {
     let durability = match node.options.durability {
@@ -29,6 +47,10 @@ pub(super) fn settings(node: &Node) -> Settings {
         expiry_grace_ms: node.config.expiry_grace_ms.get(),
         labels_ttls: node.peers.all_have(replica::Capabilities::LABELS),
         job_records: Some(JOB_RECORDS),
+        scrub_bytes_per_s: match node.has_data_limit() && node.live_bytes.total().is_none() {
+            true => MEASURING_BYTES_PER_S,
+            false => Settings::default().scrub_bytes_per_s,
+        },
         ..Settings::default()
     }
 }

@@ -77,6 +77,28 @@ impl Piece {
         // The writer exits only with the process.
         self.jobs.into_iter().for_each(|job| drop(self.to.send(job)));
     }
+
+    /// Takes all staged edits of several workers. The batches that each has staged last are written atomically.
+    pub(crate) fn joint<'v>(views: impl Iterator<Item = &'v mut DiskView>) -> Option<Self> {
+        let (mut jobs, mut joint, mut after, mut to) = (Vec::new(), Vec::new(), Vec::new(), None);
+        for view in views {
+            view.end_frame();
+            let is_last = |job: &Job| matches!(job, Job::Batch { seq, .. } if *seq == view.staged_seq);
+            let mut own = std::mem::take(&mut view.jobs);
+            let mut rest = own.split_off(own.iter().position(is_last).unwrap_or(own.len())).into_iter();
+            joint.push(match rest.next() {
+                Some(Job::Batch { worker, seq, frame }) => (worker, seq, frame),
+                // A batch without edits is still reported as flushed.
+                _ => (view.worker, view.staged_seq, Frame::default()),
+            });
+            jobs.append(&mut own);
+            after.extend(rest);
+            to = Some(view.disk.jobs.clone());
+        }
+        jobs.push(Job::Joint(joint));
+        jobs.append(&mut after);
+        Some(Self { jobs, to: to? })
+    }
 }
 
 /// A large batch that another thread has encoded and hashed, so that staging it takes constant time.

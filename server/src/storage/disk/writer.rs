@@ -87,6 +87,13 @@ impl Writer {
                     reached.insert(worker, seq);
                     frames.push(frame);
                 }
+                Job::Joint(batches) => {
+                    for (worker, seq, frame) in batches {
+                        bytes += frame.bytes();
+                        reached.insert(worker, seq);
+                        frames.push(frame);
+                    }
+                }
                 Job::Checkpoint { worker, frozen } => checkpoint = Some((worker, frozen)),
                 Job::Record { key, value, done } => {
                     own.insert(key, value);

@@ -6,10 +6,12 @@
 use redis_protocol::resp2::types::OwnedFrame;
 use replica::CellKind;
 
-use crate::command::dot::export::kind_named;
+use crate::command::dot::export::{FIELD_TTL, kind_named};
 use crate::error::Error;
+use crate::keyspace::stream::state::{self, State};
 use crate::keyspace::stream::{self, EntryId};
 use crate::tools::client::{Client, Words, bytes, items, named, number, words};
+use crate::tools::copy::dumps::{expire_field, stream_state};
 use crate::tools::copy::{Outcome, Sink, groups};
 
 /// The most siblings that one `DOT.SET` takes.
@@ -42,7 +44,7 @@ fn has_more(page: &OwnedFrame) -> bool {
 
 fn copy_key(from: &mut Client, key: &[u8], mut page: OwnedFrame, to: &mut dyn Sink) -> Result<(), Error> {
     let expires_ms = named(&page, "expires").map(number).filter(|at_ms| *at_ms > 0);
-    let mut key_writer = KeyWriter { key, shown: None, has_groups: false };
+    let mut key_writer = KeyWriter { key, shown: None, has_groups: false, length: 0, top: None };
     let mut commands = key_writer.commands(from, &page)?;
     let is_in_parts = commands.len() > 1 || has_more(&page);
     if is_in_parts {
@@ -66,17 +68,41 @@ struct KeyWriter<'k> {
     /// The first kind exported, which the key shows. Redis commands would refuse the others.
     shown: Option<CellKind>,
     has_groups: bool,
+    /// The number of stream entries so far, and the id of the last.
+    length: u64,
+    top: Option<EntryId>,
 }
 
 impl KeyWriter<'_> {
     fn commands(&mut self, from: &mut Client, page: &OwnedFrame) -> Result<Vec<Words>, Error> {
-        let mut commands: Vec<Words> = Vec::new();
+        let (mut commands, mut ttls): (Vec<Words>, Vec<Words>) = Default::default();
         for cell in cells(page) {
             let cell: Vec<&[u8]> = items(cell).iter().map(bytes).collect();
             let kind = cell.first().and_then(|kind| kind_named(kind)).filter(|_| cell.len() > 1);
             let kind =
                 kind.ok_or_else(|| from.refused(b"DOT.EXPORT", "a cell of a type that this release does not know"))?;
             let is_shown = *self.shown.get_or_insert(kind) == kind;
+            match (kind, &cell[..]) {
+                (_, [name, field, at_ms]) if *name == FIELD_TTL.as_bytes() => {
+                    ttls.push(if is_shown {
+                        expire_field(self.key, field, at_ms)
+                    } else {
+                        words([&b"DOT.IMPORT"[..], self.key, name, field, at_ms])
+                    });
+                    continue;
+                }
+                (CellKind::Entry, [_, state::NAME, value]) if is_shown => {
+                    commands.extend(stream_state(
+                        self.key,
+                        State::decode(value).unwrap_or(State::NONE),
+                        self.length,
+                        self.top,
+                    ));
+                    continue;
+                }
+                (CellKind::Entry, _) => (self.length, self.top) = (self.length + 1, EntryId::from_name(cell[1])),
+                _ => {}
+            }
             if kind == CellKind::Note && !std::mem::replace(&mut self.has_groups, true) {
                 // For a Redis. On Dotted the notes that follow replace what these commands write.
                 if is_shown || self.shown == Some(CellKind::Entry) {
@@ -91,6 +117,7 @@ impl KeyWriter<'_> {
                 (None, _) => commands.push(words([&b"DOT.IMPORT"[..], self.key].into_iter().chain(cell))),
             }
         }
+        commands.extend(ttls);
         Ok(commands)
     }
 

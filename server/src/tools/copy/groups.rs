@@ -4,7 +4,7 @@ use redis_protocol::resp2::types::OwnedFrame;
 
 use crate::error::Error;
 use crate::keyspace::stream::EntryId;
-use crate::keyspace::stream::group::{Delivery, Notes};
+use crate::keyspace::stream::group::{Activity, Delivery, Notes};
 use crate::os::clock::wall_ms;
 use crate::tools::client::{Client, Words, bytes, items, named, number, words};
 
@@ -15,9 +15,10 @@ const PAGE_ENTRIES: usize = 1_000;
 pub(super) struct Group {
     name: Vec<u8>,
     /// The last entry that was delivered.
-    pub(super) last: EntryId,
-    /// The consumers, with the Unix time in ms at which each was last seen.
-    consumers: Vec<(Vec<u8>, u64)>,
+    last: EntryId,
+    /// Its `entries-read`, if that is known.
+    read: Option<i64>,
+    consumers: Vec<(Vec<u8>, Activity)>,
     pending: Vec<(EntryId, Delivery)>,
 }
 
@@ -44,7 +45,11 @@ impl Group {
     fn read(from: &mut Client, key: &[u8], shown: &OwnedFrame) -> Result<Self, Error> {
         let name = named(shown, "name").map_or(&[][..], bytes);
         let consumers = from.call_unless_gone(&words([&b"XINFO"[..], b"CONSUMERS", key, name]))?;
-        let consumer = |it: &OwnedFrame| Some((bytes(named(it, "name")?).to_vec(), ms_ago(named(it, "idle")?)));
+        let consumer = |it: &OwnedFrame| {
+            let (idle, inactive) = (named(it, "idle")?, named(it, "inactive"));
+            let active_ms = Some(inactive.unwrap_or(idle)).filter(|ms| number(ms) >= 0).map(ms_ago);
+            Some((bytes(named(it, "name")?).to_vec(), Activity { seen_ms: ms_ago(idle), active_ms }))
+        };
         let consumers = items(&consumers).iter().filter_map(consumer).collect();
         let (mut pending, mut start, count) = (Vec::new(), b"-".to_vec(), PAGE_ENTRIES.to_string());
         loop {
@@ -57,15 +62,19 @@ impl Group {
             }
             if items(&page).len() < PAGE_ENTRIES {
                 let last = id_in(named(shown, "last-delivered-id"));
-                return Ok(Self { name: name.to_vec(), last, consumers, pending });
+                let read = named(shown, "entries-read").map(number).filter(|read| *read > 0);
+                return Ok(Self { name: name.to_vec(), last, read, consumers, pending });
             }
         }
     }
 
     /// The Redis commands that recreate it, but for the idle times of consumers and pending entries that were deleted.
     pub(super) fn commands(&self, key: &[u8]) -> Vec<Words> {
-        let create = words([&b"XGROUP"[..], b"CREATE", key, &self.name, self.last.to_string().as_bytes(), b"MKSTREAM"]);
-        let consumer = |(name, _): &(Vec<u8>, u64)| words([&b"XGROUP"[..], b"CREATECONSUMER", key, &self.name, name]);
+        let mut create =
+            words([&b"XGROUP"[..], b"CREATE", key, &self.name, self.last.to_string().as_bytes(), b"MKSTREAM"]);
+        create.extend(self.read.into_iter().flat_map(|read| [b"ENTRIESREAD".to_vec(), read.to_string().into_bytes()]));
+        let consumer =
+            |(name, _): &(Vec<u8>, Activity)| words([&b"XGROUP"[..], b"CREATECONSUMER", key, &self.name, name]);
         let claim = |(id, Delivery { at_ms, times, consumer }): &(EntryId, Delivery)| {
             let [id, at_ms, times] = [id.to_string(), at_ms.to_string(), times.to_string()];
             let claim = [&b"XCLAIM"[..], key, &self.name, &consumer.0, b"0", id.as_bytes()];
@@ -84,7 +93,7 @@ impl Group {
     /// The `DOT.IMPORT` commands for what [`Group::commands`] cannot write. `is_there` says which entries exist.
     pub(super) fn remainder(&self, key: &[u8], is_there: impl Fn(&EntryId) -> bool) -> Vec<Words> {
         let mut notes = Notes::default();
-        self.consumers.iter().for_each(|(name, seen_ms)| notes.consumer(&self.name, name, *seen_ms));
+        self.consumers.iter().for_each(|(name, activity)| notes.activity(&self.name, name, *activity));
         let deleted = self.pending.iter().filter(|(id, _)| !is_there(id));
         deleted.for_each(|(id, delivery)| notes.delivery(&self.name, *id, delivery));
         let cells = notes.into_cells().into_iter();

@@ -16,10 +16,17 @@ impl Losses {
     /// Records that the key, database or server of this name has suffered this loss.
     pub(in crate::tools) fn add(&mut self, what: &'static str, name: String) {
         let (count, names) = self.0.entry(what).or_default();
+        if names.contains(&one_line(&name)) {
+            return;
+        }
         *count += 1;
         if names.len() < SHOWN_NAMES {
             names.push(one_line(&name));
         }
+    }
+
+    pub(in crate::tools) fn is_empty(&self) -> bool {
+        self.0.is_empty()
     }
 
     /// Prints the losses to standard error.

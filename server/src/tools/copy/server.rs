@@ -26,6 +26,7 @@ pub(in crate::tools) struct ToServer {
     bytes: usize,
     /// Keys to overwrite. Each is deleted only once its first replacement command is at hand, in case the source fails.
     to_replace: HashSet<Vec<u8>>,
+    overwritten: u64,
     /// Keys with a permanently rejected command (too long, for example), and the first such key with its error.
     refused: HashSet<Vec<u8>>,
     first_refused: Option<(String, String)>,
@@ -41,10 +42,21 @@ impl ToServer {
             waiting: Vec::new(),
             bytes: 0,
             to_replace: HashSet::new(),
+            overwritten: 0,
             refused: HashSet::new(),
             first_refused: None,
             undecided: None,
         }
+    }
+
+    /// Sends the queued commands, and returns the connection.
+    pub(in crate::tools) fn client(&mut self) -> Result<&mut Client, Error> {
+        self.send().map(|()| &mut self.client)
+    }
+
+    /// Returns whether the target has refused a key, a library or a bucket.
+    pub(in crate::tools) fn has_refused(&self) -> bool {
+        self.first_refused.is_some() || self.undecided.is_some()
     }
 
     fn has_bucket(&mut self, prefix: &[u8]) -> Result<bool, Error> {
@@ -64,7 +76,7 @@ impl ToServer {
         Ok(())
     }
 
-    fn send(&mut self) -> Result<(), Error> {
+    pub(in crate::tools) fn send(&mut self) -> Result<(), Error> {
         self.bytes = 0;
         let commands = std::mem::take(&mut self.waiting);
         self.execute(&commands, is_safe_to_resend)
@@ -102,7 +114,8 @@ impl ToServer {
                 self.client.call_with_retries(&words([&b"XGROUP"[..], b"SETID", key, group, last]))?;
                 continue;
             }
-            self.note(command, answer)?;
+            let answer = self.note(command, answer)?;
+            self.overwritten += u64::from(command[0] == b"EXISTS" && number(&answer) > 0);
         }
         Ok(())
     }
@@ -127,7 +140,8 @@ impl ToServer {
     /// Flushes the queued commands, prints the summary, and reports rejected keys.
     pub(in crate::tools) fn finish(mut self, outcome: &mut Outcome, what: &str) -> Result<(), Error> {
         self.send()?;
-        outcome.copied -= self.refused.len() as u64;
+        (outcome.copied, outcome.overwritten) =
+            (outcome.copied.saturating_sub(self.refused.len() as u64), self.overwritten);
         outcome.tell(what);
         let keys = self.refused.len();
         self.refused.iter().for_each(|key| outcome.losses.add("keys that the target refused", shown(key)));
@@ -153,7 +167,7 @@ impl Sink for ToServer {
         for (command, answer) in exists.iter().zip(self.client.ask_each(&exists)?) {
             comes.push(!is_there(&self.note(command, answer)?));
         }
-        // EXISTS does not count a stream that has groups but no entries.
+        // In an earlier release, EXISTS does not count a stream that has groups but no entries.
         let groups: Vec<Words> = keys.iter().map(|key| words([&b"XINFO"[..], b"GROUPS", key])).collect();
         for (comes, groups) in comes.iter_mut().zip(self.client.ask_each(&groups)?) {
             *comes &= items(&groups).is_empty();
@@ -169,6 +183,14 @@ impl Sink for ToServer {
         }
         self.execute(&removals, |_| true)?;
         Ok(comes)
+    }
+
+    fn select(&mut self, database: u32) -> Result<bool, Error> {
+        self.to_replace.clear();
+        match self.client()?.select(database) {
+            Err(Error::Answer { why, .. }) if why.starts_with("ERR ") => Ok(false),
+            selected => selected.map(|()| true),
+        }
     }
 
     fn reserves(&self, key: &[u8]) -> bool {
@@ -187,6 +209,7 @@ impl Sink for ToServer {
     fn put(&mut self, command: Words) -> Result<(), Error> {
         if self.to_replace.remove(key_of(&command)) {
             let removal = words([&b"DEL"[..], key_of(&command)]);
+            self.queue(words([&b"EXISTS"[..], key_of(&command)]))?;
             match command[0].as_slice() {
                 // The key has disappeared from the source, so there is nothing to expire.
                 b"PEXPIREAT" => return Ok(()),
@@ -246,7 +269,19 @@ fn in_parts(mut command: Words) -> Vec<Words> {
 
 /// Returns whether the command is idempotent.
 fn is_safe_to_resend(command: &Words) -> bool {
-    [&b"SET"[..], b"HSET", b"SADD", b"ZADD", b"PEXPIREAT", b"DEL", b"XGROUP", b"XCLAIM"]
-        .contains(&command[0].as_slice())
+    [
+        &b"SET"[..],
+        b"HSET",
+        b"SADD",
+        b"ZADD",
+        b"PEXPIREAT",
+        b"DEL",
+        b"XGROUP",
+        b"XCLAIM",
+        b"EXISTS",
+        b"XSETID",
+        b"HPEXPIREAT",
+    ]
+    .contains(&command[0].as_slice())
         || (command[0] == b"DOT.IMPORT" && command.get(2).is_some_and(|kind| kind != b"list"))
 }

@@ -8,8 +8,10 @@ use redis_protocol::resp2::types::OwnedFrame;
 use crate::command::data::hyperloglog::is_redis_sketch;
 use crate::error::Error;
 use crate::keyspace::stream::EntryId;
+use crate::keyspace::stream::state::State;
 use crate::os::clock::wall_ms;
 use crate::tools::client::{Client, Words, bytes, items, named, number, text, words};
+use crate::tools::copy::dumps::{SKETCH, expire_field, stream_state};
 use crate::tools::copy::{Losses, Outcome, PART_BYTES, Sink, cells, groups, shown};
 
 /// The number of members, fields, elements or entries copied per page.
@@ -18,12 +20,7 @@ const PAGE_ITEMS: &[u8] = b"1000";
 const READ_BYTES: i64 = 8 * 1024 * 1024;
 
 /// The descriptions of losses shown to the user.
-const OTHER_TYPE: &str = "keys not copied, as Dotted does not have their type";
-const SKETCH: &str = "HyperLogLogs copied exactly, but PFCOUNT and PFMERGE refuse to unite them with ones started on Dotted, which use another hash";
-const FIELD_TTL: &str = "hashes copied without the TTLs of their fields";
-const EMPTY_STREAM: &str = "streams not copied, as they have neither entries nor groups";
-const STREAM_TTL: &str = "streams without entries copied without their TTL";
-const STREAM_ID: &str = "streams copied without their last id, which belonged to a deleted entry";
+pub(super) const OTHER_TYPE: &str = "keys not copied, as Dotted does not have their type";
 const CONFLICT: &str =
     "keys copied without their siblings or hidden types, which this release of the source cannot export";
 const UNLISTED: &str =
@@ -77,6 +74,11 @@ impl Source<'_> {
         Ok(Source { from, exports_cells, is_dotted, has_expiry_times, has_field_ttls, conflicts, taken })
     }
 
+    pub(super) fn select(&mut self, database: u32) -> Result<(), Error> {
+        self.taken.clear();
+        self.from.select(database)
+    }
+
     /// The command that lists its keys.
     pub(super) fn listing(&self) -> &'static [u8] {
         if self.exports_cells { b"DOT.KEYS" } else { b"SCAN" }
@@ -102,11 +104,11 @@ impl Source<'_> {
             }
             let is_in_parts = match kind.as_str() {
                 "string" => string.map_or(Ok(()), |set| to.put(set)).map(|()| false)?,
-                "hash" => self.scanned(b"HSCAN", b"HSET", key, to, losses)?,
-                "set" => self.scanned(b"SSCAN", b"SADD", key, to, losses)?,
-                "zset" => self.scanned(b"ZSCAN", b"ZADD", key, to, losses)?,
+                "hash" => self.scanned(b"HSCAN", b"HSET", key, to)?,
+                "set" => self.scanned(b"SSCAN", b"SADD", key, to)?,
+                "zset" => self.scanned(b"ZSCAN", b"ZADD", key, to)?,
                 "list" => self.list(key, to)?,
-                _ if self.stream(key, ends_at_ms.is_some(), to, losses)? => true,
+                _ if self.stream(key, to)? => true,
                 _ => {
                     to.note_parts(key, false)?;
                     continue;
@@ -144,7 +146,7 @@ impl Source<'_> {
         let buckets = items(&answers[1]).iter().filter_map(|bucket| {
             let mut command = words([&b"DOT.BUCKET"[..], b"SET", bytes(named(bucket, "prefix")?)]);
             for [name, value] in items(named(bucket, "settings")?).as_chunks().0 {
-                let is_switch = [&b"STRICT"[..], b"SLOPPY", b"MONOTONIC"].contains(&bytes(name));
+                let is_switch = [&b"STRICT"[..], b"SLOPPY", b"MONOTONIC", b"ONESLOT"].contains(&bytes(name));
                 command.push(bytes(name).to_vec());
                 command.extend((!is_switch).then(|| number(value).to_string().into_bytes()));
             }
@@ -230,26 +232,21 @@ impl Source<'_> {
     }
 
     /// Copies a hash, set or sorted set page by page. Returns whether it took several commands.
-    fn scanned(
-        &mut self,
-        scan: &[u8],
-        put: &[u8],
-        key: &[u8],
-        to: &mut dyn Sink,
-        losses: &mut Losses,
-    ) -> Result<bool, Error> {
+    fn scanned(&mut self, scan: &[u8], put: &[u8], key: &[u8], to: &mut dyn Sink) -> Result<bool, Error> {
         let (mut cursor, mut is_in_parts) = (b"0".to_vec(), false);
-        let mut checks_ttls = put == b"HSET" && self.has_field_ttls;
         loop {
             let page = self.from.call(&words([scan, key, &cursor, b"COUNT", PAGE_ITEMS]))?;
             let [next, found] = items(&page) else { return Ok(is_in_parts) };
             let mut parts: Vec<&[u8]> = items(found).iter().map(bytes).collect();
-            if (bytes(next) != b"0" || is_long(&parts)) && !std::mem::replace(&mut is_in_parts, true) {
+            let ttls = if put == b"HSET" && self.has_field_ttls && !parts.is_empty() {
+                self.field_ttls(key, &parts)?
+            } else {
+                Vec::new()
+            };
+            if (bytes(next) != b"0" || is_long(&parts) || !ttls.is_empty())
+                && !std::mem::replace(&mut is_in_parts, true)
+            {
                 to.note_parts(key, true)?;
-            }
-            if checks_ttls && !parts.is_empty() && self.any_field_expires(key, &parts)? {
-                losses.add(FIELD_TTL, shown(key));
-                checks_ttls = false;
             }
             if put == b"ZADD" {
                 // A scan shows a member before its score, which is written before it.
@@ -258,6 +255,7 @@ impl Source<'_> {
             if !parts.is_empty() {
                 to.put(words([put, key].into_iter().chain(parts)))?;
             }
+            ttls.into_iter().try_for_each(|command| to.put(command))?;
             cursor = bytes(next).to_vec();
             if cursor == b"0" {
                 return Ok(is_in_parts);
@@ -285,10 +283,18 @@ impl Source<'_> {
     }
 
     /// Copies a stream with its groups. Says whether there was anything to write.
-    fn stream(&mut self, key: &[u8], has_ttl: bool, to: &mut dyn Sink, losses: &mut Losses) -> Result<bool, Error> {
+    fn stream(&mut self, key: &[u8], to: &mut dyn Sink) -> Result<bool, Error> {
         // Read first: an entry that is added meanwhile must not look like a deleted one.
         let info = self.from.call_unless_gone(&words([&b"XINFO"[..], b"STREAM", key]))?;
-        let last_id = named(&info, "last-generated-id").and_then(|id| EntryId::parse(bytes(id), 0));
+        let id = |name| named(&info, name).and_then(|id| EntryId::parse(bytes(id), 0));
+        let count = |name| named(&info, name).map_or(0, number).unsigned_abs();
+        let (removed, max_deleted) =
+            (count("entries-added").saturating_sub(count("length")), id("max-deleted-entry-id"));
+        let state = id("last-generated-id").map(|last| State {
+            last,
+            removed,
+            max_deleted: max_deleted.unwrap_or(EntryId::MIN),
+        });
         let (mut from, mut ids) = (b"-".to_vec(), Vec::new());
         // An entry is a command.
         to.note_parts(key, true)?;
@@ -305,30 +311,24 @@ impl Source<'_> {
                 break;
             }
         }
-        let groups = groups::read(self.from, key)?;
+        let state = state.into_iter().flat_map(|state| stream_state(key, state, ids.len() as u64, ids.last().copied()));
+        let (state, groups) = (state.collect::<Vec<_>>(), groups::read(self.from, key)?);
+        let exists = !ids.is_empty() || !state.is_empty();
+        state.into_iter().try_for_each(|command| to.put(command))?;
         for group in &groups {
             let remainder = group.remainder(key, |id| ids.binary_search(id).is_ok());
             group.commands(key).into_iter().chain(remainder).try_for_each(|command| to.put(command))?;
         }
-        let kept_id = groups.iter().map(|group| group.last).chain(ids.last().copied()).max();
-        match kept_id {
-            None if last_id.is_some() => losses.add(EMPTY_STREAM, shown(key)),
-            Some(_) if last_id > kept_id => losses.add(STREAM_ID, shown(key)),
-            _ => {}
-        }
-        if has_ttl && ids.is_empty() && !groups.is_empty() {
-            losses.add(STREAM_TTL, shown(key));
-        }
-        Ok(kept_id.is_some())
+        Ok(exists)
     }
 
-    /// Returns whether any of these hash fields has a TTL.
-    fn any_field_expires(&mut self, key: &[u8], pairs: &[&[u8]]) -> Result<bool, Error> {
+    /// Returns the commands that set the TTLs of these hash fields.
+    fn field_ttls(&mut self, key: &[u8], pairs: &[&[u8]]) -> Result<Vec<Words>, Error> {
         let (count, fields) = ((pairs.len() / 2).to_string(), pairs.iter().copied().step_by(2));
-        let ttls = self
-            .from
-            .call_unless_gone(&words([&b"HPTTL"[..], key, b"FIELDS", count.as_bytes()].into_iter().chain(fields)))?;
-        Ok(items(&ttls).iter().any(|ttl| number(ttl) >= 0))
+        let ask = words([&b"HPEXPIRETIME"[..], key, b"FIELDS", count.as_bytes()].into_iter().chain(fields.clone()));
+        let times = self.from.call_unless_gone(&ask)?;
+        let expiring = fields.zip(items(&times)).filter(|(_, at_ms)| number(at_ms) >= 0);
+        Ok(expiring.map(|(field, at_ms)| expire_field(key, field, text(at_ms).as_bytes())).collect())
     }
 }
 

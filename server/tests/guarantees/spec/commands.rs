@@ -5,13 +5,13 @@ use std::collections::BTreeSet;
 use super::{Fact, How, Side, Type, What, number};
 
 /// A reply without its nesting, or the code of an error.
-type Reply = Result<Vec<String>, &'static str>;
+pub(super) type Reply = Result<Vec<String>, &'static str>;
 
-fn one(value: impl ToString) -> Reply {
+pub(super) fn one(value: impl ToString) -> Reply {
     Ok(vec![value.to_string()])
 }
 
-fn or_nil(value: Option<impl ToString>) -> Reply {
+pub(super) fn or_nil(value: Option<impl ToString>) -> Reply {
     value.map_or(one("nil"), one)
 }
 
@@ -19,7 +19,7 @@ fn flag(is_so: bool) -> Reply {
     one(u8::from(is_so))
 }
 
-fn int(word: &str) -> i64 {
+pub(super) fn int(word: &str) -> i64 {
     word.parse().unwrap()
 }
 
@@ -33,6 +33,14 @@ fn first_key<'w>(words: &[&'w str]) -> &'w str {
     let named = words.windows(2).find(|two| two[1].starts_with('{') || ["CREATE", "STREAMS"].contains(&two[0]));
     named.map_or(words[1], |two| two[1])
 }
+
+/// The name under which the replicas know a key of database 1.
+fn in_other_database(key: &str) -> String {
+    String::from_utf8_lossy(&replica::Namespace::new(1).unwrap().stored(key.as_bytes())).into_owned()
+}
+
+/// The cell of a stream that has its last id and its greatest deleted id.
+const STATE: &str = "~";
 
 /// The middle of the positions of a list.
 const MIDDLE: i128 = 1 << 110;
@@ -49,7 +57,8 @@ impl Side<'_> {
     pub fn reply(&mut self, command: &str, given: &[String]) -> Vec<String> {
         let words: Vec<&str> = command.split(' ').collect();
         let is_among = |names: &str| names.split_whitespace().any(|name| name == words[0]);
-        let is_accepted = is_among(ALWAYS_ACCEPTED) && !words.iter().any(|word| ["NX", "GT", "LT"].contains(word));
+        let is_accepted =
+            is_among(ALWAYS_ACCEPTED) && !words.iter().any(|word| ["NX", "GT", "LT", "IFEQ"].contains(word));
         let may_answer = || is_among(OF_WHAT_IS_SEEN) || self.knows_enough(&words);
         let (may_answer, before, facts) = (may_answer() || given == ["-WRONGTYPE"], self.history.clone(), *self.facts);
         let mut reply = self.execute(&words, given);
@@ -137,13 +146,16 @@ impl Side<'_> {
 
     fn copy(&mut self, from: &str, to: &str) {
         let (of, ttl) = (self.types(from)[0], self.ttl(from));
-        let (cells, group) = (self.all(from, of).unwrap(), self.names(from, Type::Group));
+        let (mut cells, group) = (self.all(from, of).unwrap(), self.names(from, Type::Group));
+        cells.iter_mut().filter(|it| it.0 == STATE).for_each(|it| it.1 = self.greatest::<2>(from, of, STATE).join(" "));
+        let fields: Vec<_> = cells.iter().map(|(name, _)| (name.clone(), self.field_ttl(from, name))).collect();
         let unread: Vec<String> = self.unread(from).into_iter().map(|fact| fact.name).collect();
         let last = self.progress(from);
         self.store(to, of, cells).unwrap();
         for name in group.iter().filter(|name| of == Type::Stream && *name != "g") {
-            self.put(to, Type::Group, name, "");
+            self.put(to, Type::Group, name, &self.greatest::<1>(from, Type::Group, name)[0]);
         }
+        fields.iter().filter(|(_, ms)| ms.is_some()).for_each(|(name, ms)| self.set_field_ttl(to, name, *ms));
         if let Some((last, _)) = last.filter(|_| of == Type::Stream) {
             let read = self.visible(to).into_iter().filter(|it| it.of == of && !unread.contains(&it.name));
             self.advance(to, last, read.map(|fact| fact.id).collect());
@@ -169,10 +181,16 @@ impl Side<'_> {
     }
 
     fn execute(&mut self, words: &[&str], given: &[String]) -> Reply {
-        let keys = |side: &Self| -> BTreeSet<String> { side.history.facts.values().map(|it| it.key.clone()).collect() };
+        let all = |side: &Self| -> BTreeSet<String> { side.history.facts.values().map(|it| it.key.clone()).collect() };
+        let keys = |side: &Self| -> Vec<String> {
+            all(side).into_iter().filter(|key| !key.starts_with(&in_other_database(""))).collect()
+        };
         match *words {
             ["DEL" | "UNLINK", key] => (flag(self.exists(key)), self.delete(key)).0,
-            ["FLUSHALL" | "FLUSHDB"] => (keys(self).iter().for_each(|key| self.replace(self.live(key))), one("OK")).1,
+            ["FLUSHALL"] => (all(self).iter().for_each(|key| self.replace(self.live(key))), one("OK")).1,
+            ["FLUSHDB"] => (keys(self).iter().for_each(|key| self.replace(self.live(key))), one("OK")).1,
+            ["MOVE", key, _] if !self.exists(key) || self.exists(&in_other_database(key)) => one(0),
+            ["MOVE", key, _] => (self.copy(key, &in_other_database(key)), self.delete(key), one(1)).2,
             ["KEYS", _] => Ok(keys(self).into_iter().filter(|key| self.exists(key)).collect()),
             ["DBSIZE"] => one(keys(self).iter().filter(|key| self.exists(key)).count()),
             ["DOT.TYPES", key] => Ok(self.types(key).iter().map(|of| format!("{of:?}").to_lowercase()).collect()),
@@ -195,6 +213,7 @@ impl Side<'_> {
             }
             ["RESTORE", key, time, ..] => self.set(key, "restored", Some(self.after(time, 1))),
             ["PFADD" | "PFMERGE" | "PFCOUNT", ..] => self.sketch(words),
+            [_, key, ..] if words.contains(&"FIELDS") => self.all(key, Type::Hash).and_then(|_| self.fields(words)),
             [name, ..] if name.starts_with('H') => self.hash(words),
             [name, ..] if name.starts_with('X') => self.stream(words),
             [name, ..] if name.contains('Z') || name.starts_with("GEO") => self.sorted_set(words),
@@ -217,7 +236,14 @@ impl Side<'_> {
         match *words {
             ["GET", key] => or_nil(self.string(key)?),
             ["SET", key, _, "NX"] if self.exists(key) => one("nil"),
-            ["SET", key, text] | ["SET", key, text, "NX"] => self.set(key, text, None),
+            ["SET", key, _, "IFEQ", old] if self.string(key)?.as_deref() != Some(old) => one("nil"),
+            ["DELIFEQ", key, old] if self.string(key)?.as_deref() != Some(old) => one(0),
+            ["DELIFEQ", key, _] => (self.delete(key), one(1)).1,
+            ["MSETEX", "2", x, of_x, y, of_y, "PX", time] => {
+                let ttl = Some(self.after(time, 1));
+                self.set(x, of_x, ttl).and(self.set(y, of_y, ttl)).and(one(1))
+            }
+            ["SET", key, text] | ["SET", key, text, "NX"] | ["SET", key, text, "IFEQ", _] => self.set(key, text, None),
             ["SET", key, text, "KEEPTTL"] => self.set(key, text, self.ttl(key).filter(|_| self.exists(key))),
             ["SET", key, text, "PX", time] | ["PSETEX", key, time, text] => {
                 self.set(key, text, Some(self.after(time, 1)))
@@ -523,7 +549,10 @@ impl Side<'_> {
 
     fn unread(&self, key: &str) -> Vec<Fact> {
         let read = self.progress(key).unwrap_or_default().1;
-        self.visible(key).into_iter().filter(|it| it.of == Type::Stream && !read.contains(&it.id)).collect()
+        self.visible(key)
+            .into_iter()
+            .filter(|it| it.of == Type::Stream && it.name != STATE && !read.contains(&it.id))
+            .collect()
     }
 
     fn advance(&mut self, key: &str, last: String, read: BTreeSet<u32>) {
@@ -536,8 +565,15 @@ impl Side<'_> {
     /// There is one group `g`, with one consumer `c`. Its other cells are its pending entries.
     fn stream(&mut self, words: &[&str]) -> Reply {
         let key = first_key(words);
-        let ids: Vec<String> = self.all(key, Type::Stream)?.into_iter().map(|(id, _)| id).collect();
+        let ids: Vec<String> =
+            self.all(key, Type::Stream)?.into_iter().map(|(id, _)| id).filter(|id| id != STATE).collect();
         let (group, has_consumer) = (self.progress(key), !self.cell(key, Type::Group, "c").is_empty());
+        let (exists, [kept, deleted]) = (self.exists(key), self.greatest(key, Type::Stream, STATE));
+        // A group that has outlived its stream keeps the last id.
+        let last = ids.last().cloned().max(Some(kept)).max(group.clone().filter(|_| !exists).map(|it| it.0)).unwrap();
+        let keep = |side: &mut Self, last: &str, deleted: &str| {
+            side.put(key, Type::Stream, STATE, &format!("{last} {deleted}"))
+        };
         let pending: Vec<String> = self.names(key, Type::Group).into_iter().filter(|name| name.len() > 1).collect();
         let id_of = |name: &String| name.trim_start_matches('0').to_owned();
         let shown = |side: &Self, name: &String| -> Vec<String> {
@@ -553,27 +589,39 @@ impl Side<'_> {
             ["XRANGE", ..] => Ok(ids.iter().flat_map(|id| shown(self, id)).collect()),
             ["XLEN", _] => one(ids.len()),
             ["XADD", _, id, "f", value] => {
-                if Some(entry(id)) <= ids.last().cloned().max(group.map(|(last, _)| last)) {
+                if entry(id) <= last {
                     return Err("ERR");
                 }
                 (self.put(key, Type::Stream, &entry(id), value), one(id)).1
             }
-            ["XDEL", ..] if ids.is_empty() => one(0),
-            ["XDEL", _, id] => one(self.remove(key, Type::Stream, &[entry(id)])),
-            ["XTRIM", _, "MAXLEN", "1"] => one(remove(self, Type::Stream, &ids[..ids.len().saturating_sub(1)])),
+            ["XDEL", _, id] if !ids.contains(&entry(id)) => one(0),
+            ["XDEL", _, id] => {
+                (keep(self, &last, &deleted.max(entry(id))), one(self.remove(key, Type::Stream, &[entry(id)]))).1
+            }
+            ["XTRIM", ..] if ids.len() < 2 => one(0),
+            ["XTRIM", _, "MAXLEN", "1"] => {
+                (keep(self, &last, &deleted), one(remove(self, Type::Stream, &ids[..ids.len() - 1]))).1
+            }
+            ["XSETID", _, id] if (!exists && group.is_none()) || Some(&entry(id)) < ids.last().max(Some(&deleted)) => {
+                Err("ERR")
+            }
+            ["XSETID", _, id] => (keep(self, &entry(id), &deleted), one("OK")).1,
             ["XGROUP", "CREATE", ..] if group.is_some() => Err("BUSYGROUP"),
-            ["XINFO" | "XGROUP", what, ..] if what != "CREATE" && ids.is_empty() && group.is_none() => Err("ERR"),
+            ["XINFO" | "XGROUP", what, ..] if what != "CREATE" && !exists && group.is_none() => Err("ERR"),
             ["XINFO", ..] => Ok(group.map(|_| unread.len().to_string()).into_iter().collect()),
             ["XGROUP", "DESTROY", ..] | ["XACK", ..] if group.is_none() => one(0),
             _ if group.is_none() && words[1] != "CREATE" => Err("NOGROUP"),
             ["XGROUP", "CREATE" | "SETID", _, _, from, ..] => {
+                if !exists && group.is_none() {
+                    keep(self, "", "");
+                }
                 let skipped = self.visible(key).into_iter().filter(|fact| fact.of == Type::Stream && from == "$");
-                let last = ids.last().filter(|_| from == "$").cloned().unwrap_or_default();
+                let last = if from == "$" { last } else { String::new() };
                 (self.advance(key, last, skipped.map(|fact| fact.id).collect()), one("OK")).1
             }
             ["XGROUP", "DESTROY", ..] => (self.remove(key, Type::Group, &self.names(key, Type::Group)), one(1)).1,
             ["XGROUP", "CREATECONSUMER", ..] if has_consumer => one(0),
-            ["XGROUP", "CREATECONSUMER", ..] => (self.put(key, Type::Group, "c", ""), one(1)).1,
+            ["XGROUP", "CREATECONSUMER", ..] => (self.deliver(key, &[], false), one(1)).1,
             ["XGROUP", "DELCONSUMER", ..] => {
                 (self.remove(key, Type::Group, &[&pending[..], &["c".to_owned()]].concat()), one(pending.len())).1
             }
@@ -603,8 +651,10 @@ impl Side<'_> {
 
     fn deliver(&mut self, key: &str, entries: &[String], has_consumer: bool) {
         entries.iter().for_each(|name| self.put(key, Type::Group, name, ""));
-        if !entries.is_empty() || !has_consumer {
-            self.put(key, Type::Group, "c", "");
+        // A consumer's time of its last attempt is written at most every 50 ms.
+        let [seen_ms] = self.greatest(key, Type::Group, "c");
+        if !entries.is_empty() || !has_consumer || self.moment.wall_ms.abs_diff(int(&seen_ms) as u64) >= 50 {
+            self.put(key, Type::Group, "c", &self.moment.wall_ms.to_string());
         }
     }
 }

@@ -19,6 +19,10 @@ pub(crate) struct Redis {
 
 impl Redis {
     pub(crate) fn start() -> Self {
+        Self::start_program("redis-server")
+    }
+
+    pub(crate) fn start_program(program: &str) -> Self {
         let directory = tempfile::tempdir().expect("a directory");
         // The suite's threads each take their own.
         static NEXT: AtomicU16 = AtomicU16::new(0);
@@ -28,7 +32,7 @@ impl Redis {
             if TcpStream::connect(("127.0.0.1", port)).is_ok() {
                 continue;
             }
-            let child = Command::new("redis-server")
+            let child = Command::new(program)
                 .args(["--port", &port.to_string(), "--save", "", "--appendonly", "no", "--dir"])
                 .arg(directory.path())
                 .stdout(Stdio::null())

@@ -9,7 +9,7 @@ use replica::{Answer, ByteString, CellId, CellKind, Context, Keys, Operation, Re
 
 use crate::acl::Access;
 use crate::command::data::streams::{
-    Awaited, GROUP, PAGE_ENTRIES, begin, begin_for, invalid_id, last_id, length, shown,
+    Awaited, GROUP, begin, begin_for, check_kind, first_id, invalid_id, keeps_state, shown, stream,
 };
 use crate::command::limits::{CELLS_TIMES_KEY_BYTES, check_name};
 use crate::command::requests::request_with;
@@ -18,16 +18,16 @@ use crate::command::spec::events;
 use crate::command::spec::events::Events;
 use crate::command::spec::subcommands;
 use crate::command::spec::{Command, IN_TURN, KeySpec, SECOND, WRITE, on_connection, on_coordinator};
-use crate::keyspace::quorums::Quorums;
 use crate::keyspace::stream::EntryId;
-use crate::keyspace::stream::group::{Delivery, Group, Notes, groups};
-use crate::keyspace::stream::progress::Marks;
+use crate::keyspace::stream::group::{Activity, Delivery, Group, Notes};
+use crate::keyspace::stream::progress::{EntriesRead, Marks};
+use crate::keyspace::stream::state::State;
 use crate::node::Node;
 use crate::node::budget::Budget;
 use crate::request::arguments::Arguments;
 use crate::request::call::{self, Call};
 use crate::request::error::{Done, Refused, refusal};
-use crate::request::session::{LastWrite, Session};
+use crate::request::session::{LastWrite, Scope, Session};
 use crate::request::step::Step;
 use crate::resp::Reply;
 
@@ -69,7 +69,7 @@ pub(super) fn group_of<'a>(
 ) -> Result<Option<Group<'a>>, Refused> {
     let group = Group { key: arguments.get(1), name: arguments.get(2) };
     check_name(node, group.name)?;
-    length(keys, group.key)?;
+    check_kind(keys, group.key)?;
     Ok(group.progress(keys)?.map(|_| group))
 }
 
@@ -102,7 +102,7 @@ fn xgroup(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) 
     if what.ends_with("CONSUMER") {
         check_name(node, arguments.get(4))?;
     }
-    let (mut makes, mut at) = (false, 5);
+    let (mut makes, mut read, mut at) = (false, None, 5);
     if matches!(what.as_str(), "CREATE" | "SETID") {
         while at < len {
             at += match () {
@@ -110,9 +110,11 @@ fn xgroup(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) 
                     makes = true;
                     1
                 }
-                // The value is ignored: `XINFO` computes it on demand.
                 () if arguments.is(at, "ENTRIESREAD") && at + 1 < len => match arguments.integer(at + 1)? {
-                    -1.. => 2,
+                    given @ -1.. => {
+                        read = u64::try_from(given).ok();
+                        2
+                    }
                     _ => return Err(Reply::error("ERR value for ENTRIESREAD must be positive or -1").into()),
                 },
                 () => {
@@ -125,16 +127,18 @@ fn xgroup(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) 
             };
         }
     }
-    let is_there = length(keys, group.key)? > 0 || !groups(group.key, keys)?.is_empty();
-    if !is_there && !makes {
+    let (stream, read) = (stream(keys, group.key)?, EntriesRead::Counted(read));
+    if !stream.exists && !makes {
         return Err(Reply::error(
             "ERR The XGROUP subcommand requires the key to exist. Note that for CREATE you may want to use the MKSTREAM option to create an empty stream automatically.",
         )
         .into());
     }
     let from = || match arguments.get(4) {
-        b"$" => last_id(keys, group.key).map(|last| last.unwrap_or(EntryId::MIN)),
-        id => EntryId::parse(id, 0).ok_or_else(|| invalid_id().into()),
+        b"$" => Ok(stream.state.last),
+        b"-" if what == "SETID" => Ok(EntryId::MIN),
+        b"+" if what == "SETID" => Ok(EntryId::MAX),
+        id => EntryId::parse(id, 0).ok_or_else(invalid_id),
     };
     let progress = group.progress(keys)?;
     let mut notes = Notes::default();
@@ -144,17 +148,16 @@ fn xgroup(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) 
             if progress.is_some() {
                 return Err(Reply::error("BUSYGROUP Consumer Group name already exists").into());
             }
-            if !node.peers.all_have(replica::Capabilities::NOTES) {
-                let text =
-                    "ERR a node of this cluster runs an earlier release that has no consumer groups: upgrade it first";
-                return Err(Reply::error(text).into());
+            node.require(replica::Capabilities::NOTES, "has no consumer groups")?;
+            if !stream.exists && keeps_state(node) {
+                State::NONE.write(group.key, keys)?;
             }
-            notes.marks(group.name, Marks::skipping(from, keys));
+            notes.marks(group.name, Marks::skipping(from, read, keys));
             notes.has_groups();
         }
         "DESTROY" if progress.is_none() => return Ok(Reply::Integer(0)),
         _ if progress.is_none() => return Err(no_consumer_group(&group).into()),
-        "SETID" => notes.marks(group.name, Marks::skipping(from()?, keys)),
+        "SETID" => notes.marks(group.name, Marks::skipping(from()?, read, keys)),
         "DESTROY" => {
             group.forget(keys, &mut notes)?;
             notes.write(group.key, keys)?;
@@ -164,7 +167,7 @@ fn xgroup(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) 
             if group.consumer(arguments.get(4), keys)?.is_some() {
                 return Ok(Reply::Integer(0));
             }
-            notes.consumer(group.name, arguments.get(4), keys.now_ms());
+            notes.activity(group.name, arguments.get(4), Activity { seen_ms: keys.now_ms(), active_ms: None });
             notes.write(group.key, keys)?;
             return Ok(Reply::Integer(1));
         }
@@ -212,7 +215,7 @@ impl Wanted {
             Self {
                 group: ByteString::default(),
                 consumer: ByteString::default(),
-                count: PAGE_ENTRIES.into(),
+                count: u64::MAX,
                 is_acknowledged: false,
                 block_ms: None,
                 streams: Vec::new(),
@@ -264,8 +267,8 @@ impl Wanted {
         Ok(wanted)
     }
 
-    /// Builds the `XREADGROUP` command for one of the streams.
-    fn of_one(&self, (key, id): &(ByteString, Option<EntryId>)) -> Vec<ByteString> {
+    /// Builds the `XREADGROUP` command for one of the streams. `BLOCK` marks the repeated attempts of a blocked client.
+    fn of_one(&self, (key, id): &(ByteString, Option<EntryId>), is_repeated: bool) -> Vec<ByteString> {
         let word = |word: &str| ByteString::from(word.as_bytes());
         let mut words = vec![word("XREADGROUP"), word("GROUP"), self.group.clone(), self.consumer.clone()];
         if self.count < u64::MAX {
@@ -276,6 +279,9 @@ impl Wanted {
         if self.is_acknowledged {
             words.push(word("NOACK"));
         }
+        if is_repeated {
+            words.extend([word("BLOCK"), word("0")]);
+        }
         words.extend([word("STREAMS"), key.clone()]);
         words.push(id.map_or_else(|| word(">"), |id| word(&id.to_string())));
         words
@@ -285,8 +291,10 @@ impl Wanted {
 /// A consumer that waits for entries. Each stream is read on its own coordinator.
 struct Member {
     wanted: Wanted,
-    quorums: Quorums,
+    scope: Scope,
     last: LastWrite,
+    /// Whether it has asked before.
+    is_blocked: bool,
 }
 
 impl Member {
@@ -294,7 +302,7 @@ impl Member {
     fn look_for_groups(&self, node: &Node) -> Step {
         let look = |(key, _): &(ByteString, Option<EntryId>)| {
             let call = Call::Command(vec![ByteString::from("XPENDING"), key.clone(), self.wanted.group.clone()]);
-            request_with(self.quorums, node, &key.0, Operation::Write(call.to_write()))
+            request_with(self.scope, node, &key.0, Operation::Write(call.to_write()))
         };
         Step::ask_all(self.wanted.streams.iter().map(look).collect(), |answers, node| {
             let refused = answers.iter().find_map(|answer| match answer {
@@ -314,13 +322,13 @@ impl Member {
 
 impl Awaited for Member {
     fn keys(&self) -> Vec<Vec<u8>> {
-        self.wanted.streams.iter().map(|(key, _)| key.0.clone()).collect()
+        self.wanted.streams.iter().map(|(key, _)| self.scope.database.stored(&key.0).into_owned()).collect()
     }
 
     fn requests(&self, node: &Node) -> Vec<Request> {
         let request = |stream: &(ByteString, Option<EntryId>)| {
-            let call = Call::Command(self.wanted.of_one(stream));
-            request_with(self.quorums, node, &stream.0.0, Operation::Write(call.to_write()))
+            let call = Call::Command(self.wanted.of_one(stream, self.is_blocked));
+            request_with(self.scope, node, &stream.0.0, Operation::Write(call.to_write()))
         };
         self.wanted.streams.iter().map(request).collect()
     }
@@ -328,6 +336,7 @@ impl Awaited for Member {
     fn take(&mut self, answers: &[Answer], node: &Node) -> Result<Vec<(Reply, Reply)>, Reply> {
         let mut read = Vec::new();
         let mut first_refused = None;
+        self.is_blocked = true;
         for ((key, _), answer) in self.wanted.streams.iter().zip(answers) {
             let Answer::Written(written) = answer else {
                 first_refused.get_or_insert(refusal(answer, node));
@@ -361,7 +370,7 @@ fn xreadgroup(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>
         return refused.into();
     }
     let block_ms = wanted.block_ms;
-    let member = Member { wanted, quorums: session.quorums, last: session.last_write.clone() };
+    let member = Member { wanted, scope: session.scope(), last: session.last_write.clone(), is_blocked: false };
     if member.wanted.streams.len() == 1 {
         return begin(member, block_ms, session, node);
     }
@@ -384,7 +393,7 @@ fn xreadgroup_on_coordinator(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>,
     let groups: Vec<_> = groups.collect();
     let mut behind = Vec::with_capacity(groups.len());
     for (group, _) in &groups {
-        length(keys, group.key)?;
+        check_kind(keys, group.key)?;
         behind.push(group.marks(keys)?.ok_or_else(|| {
             let [key, name] = [group.key, group.name].map(String::from_utf8_lossy);
             let text =
@@ -408,7 +417,7 @@ fn xreadgroup_on_coordinator(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>,
 /// Gives a consumer the next unread entries.
 fn news(
     group: &Group<'_>,
-    marks: Marks,
+    mut marks: Marks,
     wanted: &Wanted,
     keys: &mut Keys<'_, '_>,
     node: &Node,
@@ -430,15 +439,51 @@ fn news(
     charged?;
     let (mut notes, consumer, at_ms) = (Notes::default(), &wanted.consumer, keys.now_ms());
     if let Some(newest) = ids.last() {
+        marks.read = read_after(&marks, &ids, group.key, keys)?;
         notes.marks(group.name, marks.advanced(*newest, &dots, keys));
     }
-    if !ids.is_empty() || group.consumer(&consumer.0, keys)?.is_none() {
-        notes.consumer(group.name, &consumer.0, at_ms);
+    if !ids.is_empty() || wanted.block_ms.is_none() || group.consumer(&consumer.0, keys)?.is_none() {
+        note_attempt(group, &consumer.0, !ids.is_empty() && !wanted.is_acknowledged, &mut notes, keys)?;
     }
     let delivery = Delivery { at_ms, times: 1, consumer: consumer.clone() };
     ids.iter().filter(|_| !wanted.is_acknowledged).for_each(|id| notes.delivery(group.name, *id, &delivery));
     notes.write(group.key, keys)?;
     Ok(entries)
+}
+
+/// Returns a group's `entries-read` after it has read these entries.
+fn read_after(marks: &Marks, ids: &[EntryId], key: &[u8], keys: &Keys<'_, '_>) -> Result<EntriesRead, Refused> {
+    let (EntriesRead::Counted(read), true) = (marks.read, ids.first() > Some(&marks.last)) else {
+        return Ok(EntriesRead::Derived);
+    };
+    let (stream, first) = (stream(keys, key)?, first_id(keys, key)?);
+    let next = |read: Option<u64>, id: &EntryId| {
+        let counted = read.filter(|_| !stream.has_gap_from(*id, first));
+        counted.map(|read| read + 1).or_else(|| stream.added_up_to(*id, first))
+    };
+    Ok(EntriesRead::Counted(ids.iter().fold(read, next)))
+}
+
+/// The idle time of a consumer may be too long by this much, so that not every empty read is a write.
+const SEEN_MS: u64 = 50;
+
+/// Records that a consumer has tried to read or claim entries, and creates it if needed.
+pub(super) fn note_attempt(
+    group: &Group<'_>,
+    consumer: &[u8],
+    has_entries: bool,
+    notes: &mut Notes,
+    keys: &mut Keys<'_, '_>,
+) -> Result<(), Refused> {
+    let (before, seen_ms) = (group.activity(consumer, keys)?, keys.now_ms());
+    if before.is_none() {
+        keys.note(group.key, "xgroup-createconsumer");
+    }
+    if has_entries || before.is_none_or(|before| before.seen_ms.abs_diff(seen_ms) >= SEEN_MS) {
+        let active_ms = has_entries.then_some(seen_ms).or(before.and_then(|before| before.active_ms));
+        notes.activity(group.name, consumer, Activity { seen_ms, active_ms });
+    }
+    Ok(())
 }
 
 /// Returns a consumer's pending entries. A removed entry has only its id.
@@ -462,9 +507,7 @@ fn history(group: &Group<'_>, from: EntryId, wanted: &Wanted, keys: &mut Keys<'_
             None => Reply::Array(vec![Reply::bulk(id.to_string()), Reply::NullArray]),
         });
     }
-    if group.consumer(&wanted.consumer.0, keys)?.is_none() {
-        notes.consumer(group.name, &wanted.consumer.0, at_ms);
-    }
+    note_attempt(group, &wanted.consumer.0, false, &mut notes, keys)?;
     notes.write(group.key, keys)?;
     Ok(entries)
 }

@@ -8,14 +8,15 @@ use replica::{CellKind, Keys, Start};
 
 use crate::command::data::streams::groups::no_consumer_group;
 use crate::command::data::streams::pending::idle;
-use crate::command::data::streams::{GROUP, last_id, length, shown};
+use crate::command::data::streams::{GROUP, first_id, shown};
 use crate::command::limits::check_name;
 use crate::command::requests::look_at;
 use crate::command::spec::subcommands;
 use crate::command::spec::{Command, READ, SECOND, on_connection};
 use crate::keyspace::stream::EntryId;
 use crate::keyspace::stream::group::{Delivery, Group, groups};
-use crate::keyspace::stream::progress::Progress;
+use crate::keyspace::stream::progress::{EntriesRead, Progress};
+use crate::keyspace::stream::state::{self, Stream};
 use crate::node::Node;
 use crate::request::arguments::Arguments;
 use crate::request::error::{Done, Refused};
@@ -50,27 +51,47 @@ fn xinfo(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) -
         return Err(Reply::syntax_error().into());
     }
     check_name(node, arguments.get(3))?;
-    let (length, groups) = known(key, keys)?;
+    let (whole, groups) = known(key, keys)?;
     match what.as_str() {
-        "STREAM" => stream(key, length, groups.len(), keys),
+        "STREAM" => stream(key, &whole, groups.len(), keys),
         "GROUPS" => {
             let each =
-                groups.iter().map(|(name, progress)| group(&Group { key, name }, progress.last, length, keys, node));
+                groups.iter().map(|(name, progress)| group(&Group { key, name }, progress.last, &whole, keys, node));
             each.collect::<Result<_, _>>().map(Reply::Array)
         }
         _ => consumers(&Group { key, name: arguments.get(3) }, keys),
     }
 }
 
-/// A stream's length and its groups.
-type Known = (u64, Vec<(Vec<u8>, Progress)>);
+/// A stream and its groups.
+type Known = (Stream, Vec<(Vec<u8>, Progress)>);
 
 fn known(key: &[u8], keys: &Keys<'_, '_>) -> Result<Known, Refused> {
-    let (length, groups) = (length(keys, key)?, groups(key, keys)?);
-    match length == 0 && groups.is_empty() {
-        true => Err(Reply::error("ERR no such key").into()),
-        false => Ok((length, groups)),
-    }
+    let stream = super::stream(keys, key)?;
+    if stream.exists { Ok((stream, groups(key, keys)?)) } else { Err(Reply::error("ERR no such key").into()) }
+}
+
+/// The number of entries in a node of Redis' radix tree.
+const NODE_ENTRIES: u64 = 100;
+
+/// Builds a description of a stream: the fields that both forms have, and these.
+fn described<const N: usize>(
+    key: &[u8],
+    stream: &Stream,
+    rest: [(&'static str, Reply); N],
+    keys: &Keys<'_, '_>,
+) -> Done {
+    let (id, nodes) = (|id: EntryId| Reply::bulk(id.to_string()), stream.length.div_ceil(NODE_ENTRIES) as usize);
+    let common = [
+        ("length", Reply::count(stream.length as usize)),
+        ("radix-tree-keys", Reply::count(nodes)),
+        ("radix-tree-nodes", Reply::count(nodes + 1)),
+        ("last-generated-id", id(stream.state.last)),
+        ("max-deleted-entry-id", id(stream.state.max_deleted)),
+        ("entries-added", Reply::count(stream.added() as usize)),
+        ("recorded-first-entry-id", id(first_id(keys, key)?)),
+    ];
+    Ok(Reply::Map(common.into_iter().chain(rest).map(|(name, value)| (Reply::bulk(name), value)).collect()))
 }
 
 /// The default number of entries that `FULL` shows of the stream and of each pending list.
@@ -88,26 +109,22 @@ fn full(arguments: &Arguments<'_>, keys: &Keys<'_, '_>, node: &Node) -> Done {
         0 => usize::MAX,
         count => usize::try_from(count).unwrap_or(SHOWN_ENTRIES),
     };
-    let (length, groups) = known(key, keys)?;
+    let (stream, groups) = known(key, keys)?;
     let mut entries = Vec::new();
     keys.walk_charged(key, CellKind::Entry, Start::First, &mut |name, cell| {
         entries.extend(EntryId::from_name(name).into_iter().flat_map(|id| shown(id, cell)));
         if entries.len() < most { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
     })?;
     let each =
-        groups.iter().map(|(name, progress)| full_group(&Group { key, name }, *progress, length, most, keys, node));
-    Ok(Reply::map([
-        (Reply::copied(b"length"), Reply::count(length as usize)),
-        (Reply::copied(b"last-generated-id"), Reply::bulk(last_id(keys, key)?.unwrap_or(EntryId::MIN).to_string())),
-        (Reply::copied(b"entries"), Reply::Array(entries)),
-        (Reply::copied(b"groups"), Reply::Array(each.collect::<Result<_, _>>()?)),
-    ]))
+        groups.iter().map(|(name, progress)| full_group(&Group { key, name }, *progress, &stream, most, keys, node));
+    let groups = Reply::Array(each.collect::<Result<_, _>>()?);
+    described(key, &stream, [("entries", Reply::Array(entries)), ("groups", groups)], keys)
 }
 
 fn full_group(
     group: &Group<'_>,
     progress: Progress,
-    length: u64,
+    stream: &Stream,
     most: usize,
     keys: &Keys<'_, '_>,
     node: &Node,
@@ -125,16 +142,17 @@ fn full_group(
         }
         ControlFlow::Continue(())
     })?;
-    let consumers = group.consumers(keys)?.into_iter().map(|(name, consumer)| {
+    let consumers = group.activities(keys)?.into_iter().map(|(name, consumer)| {
         let (count, own) = held.remove(&name).unwrap_or_default();
         Reply::map([
             (Reply::copied(b"name"), Reply::bulk(name)),
             (Reply::copied(b"seen-time"), Reply::Integer(consumer.seen_ms as i64)),
+            (Reply::copied(b"active-time"), Reply::Integer(consumer.active_ms.map_or(-1, |ms| ms as i64))),
             (Reply::copied(b"pel-count"), Reply::count(count)),
             (Reply::copied(b"pending"), Reply::Array(own)),
         ])
     });
-    let (read, lag) = read_and_left(group, progress.last, length, keys, node)?;
+    let (read, lag) = read_and_lag(group, stream, keys, node)?;
     Ok(Reply::map([
         (Reply::copied(b"name"), Reply::copied(group.name)),
         (Reply::copied(b"last-delivered-id"), Reply::bulk(progress.last.to_string())),
@@ -146,20 +164,31 @@ fn full_group(
     ]))
 }
 
-/// Returns a group's `entries-read` (nil before its first delivery) and `lag`.
-fn read_and_left(
+/// Returns a group's `entries-read` and `lag`. They follow from the counters as in Redis, and may be unknown. A merge can
+/// spoil the counters, so in a cluster the lag is the number of unread entries.
+fn read_and_lag(
     group: &Group<'_>,
-    last: EntryId,
-    length: u64,
+    stream: &Stream,
     keys: &Keys<'_, '_>,
     node: &Node,
 ) -> Result<(Reply, Reply), Refused> {
-    let behind = (Bound::Excluded(&last.name().0[..]), Bound::Unbounded);
-    let lag = keys.places_named(group.key, CellKind::Entry, behind)?.map_or(0, |places| places.end - places.start);
-    let late = group.marks(keys)?.map(|marks| marks.late(group.key, keys, &node.searches)).transpose()?;
-    let lag = lag + late.map_or(0, |late| late.len() as u64);
-    let read = if last == EntryId::MIN { Reply::Null } else { Reply::count(length.saturating_sub(lag) as usize) };
-    Ok((read, Reply::count(lag as usize)))
+    let marks = group.marks(keys)?.ok_or_else(|| no_consumer_group(group))?;
+    if let (EntriesRead::Counted(read), true) = (marks.read, keys.is_alone()) {
+        let first = first_id(keys, group.key)?;
+        let counted = read.filter(|_| stream.added() > 0 && !stream.has_gap_from(marks.last, first));
+        let lag = counted
+            .or_else(|| stream.added_up_to(marks.last, first))
+            .map(|passed| stream.added().wrapping_sub(passed) as i64);
+        return Ok((read.map(|read| read as i64).into(), lag.into()));
+    }
+    let late = marks.late(group.key, keys, &node.searches)?.len() as u64;
+    let behind = (Bound::Excluded(&marks.last.name().0[..]), Bound::Excluded(state::NAME));
+    let lag = late + keys.places_named(group.key, CellKind::Entry, behind)?.map_or(0, |it| it.end - it.start);
+    let read = match marks.read {
+        EntriesRead::Counted(read) => read,
+        EntriesRead::Derived => (marks.last > EntryId::MIN).then(|| stream.added().saturating_sub(lag)),
+    };
+    Ok((read.map(|read| read as i64).into(), Reply::count(lag as usize)))
 }
 
 fn end(key: &[u8], start: Start<'_>, keys: &Keys<'_, '_>) -> Result<Reply, Refused> {
@@ -171,24 +200,18 @@ fn end(key: &[u8], start: Start<'_>, keys: &Keys<'_, '_>) -> Result<Reply, Refus
     Ok(found.unwrap_or(Reply::Null))
 }
 
-fn stream(key: &[u8], length: u64, groups: usize, keys: &Keys<'_, '_>) -> Done {
-    let last = last_id(keys, key)?.unwrap_or(EntryId::MIN);
-    Ok(Reply::map([
-        (Reply::copied(b"length"), Reply::count(length as usize)),
-        (Reply::copied(b"last-generated-id"), Reply::bulk(last.to_string())),
-        (Reply::copied(b"groups"), Reply::count(groups)),
-        (Reply::copied(b"first-entry"), end(key, Start::First, keys)?),
-        (Reply::copied(b"last-entry"), end(key, Start::Last, keys)?),
-    ]))
+fn stream(key: &[u8], stream: &Stream, groups: usize, keys: &Keys<'_, '_>) -> Done {
+    let (first, last) = (end(key, Start::First, keys)?, end(key, Start::Before(state::NAME), keys)?);
+    described(key, stream, [("groups", Reply::count(groups)), ("first-entry", first), ("last-entry", last)], keys)
 }
 
-fn group(group: &Group<'_>, last: EntryId, length: u64, keys: &Keys<'_, '_>, node: &Node) -> Done {
+fn group(group: &Group<'_>, last: EntryId, stream: &Stream, keys: &Keys<'_, '_>, node: &Node) -> Done {
     let mut pending = 0;
     group.deliveries(EntryId::MIN, keys, &mut |_, _| {
         pending += 1;
         ControlFlow::Continue(())
     })?;
-    let (read, lag) = read_and_left(group, last, length, keys, node)?;
+    let (read, lag) = read_and_lag(group, stream, keys, node)?;
     Ok(Reply::map([
         (Reply::copied(b"name"), Reply::copied(group.name)),
         (Reply::copied(b"consumers"), Reply::count(group.consumers(keys)?.len())),
@@ -208,11 +231,12 @@ fn consumers(group: &Group<'_>, keys: &Keys<'_, '_>) -> Done {
         *held.entry(delivery.consumer.0).or_default() += 1;
         ControlFlow::Continue(())
     })?;
-    let each = group.consumers(keys)?.into_iter().map(|(name, consumer)| {
+    let each = group.activities(keys)?.into_iter().map(|(name, consumer)| {
         Reply::map([
             (Reply::copied(b"name"), Reply::copied(&name)),
             (Reply::copied(b"pending"), Reply::count(held.get(&name).copied().unwrap_or(0))),
             (Reply::copied(b"idle"), idle(keys.now_ms(), consumer.seen_ms)),
+            (Reply::copied(b"inactive"), consumer.active_ms.map_or(Reply::Integer(-1), |ms| idle(keys.now_ms(), ms))),
         ])
     });
     Ok(Reply::Array(each.collect()))

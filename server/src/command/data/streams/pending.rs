@@ -6,7 +6,7 @@ use std::sync::Arc;
 use replica::Keys;
 
 use crate::acl::Access;
-use crate::command::data::streams::groups::{entry, group_of, no_such_group};
+use crate::command::data::streams::groups::{entry, group_of, no_such_group, note_attempt};
 use crate::command::data::streams::{GROUP, invalid_id};
 use crate::command::limits::{CELLS_TIMES_KEY_BYTES, check_cells_of, check_name};
 use crate::command::requests::read_on_coordinator;
@@ -192,13 +192,11 @@ fn xclaim(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) 
         }
     }
     if let Some(last) = last
-        && group.progress(keys)?.is_some_and(|progress| progress.last < last)
+        && let Some(marks) = group.marks(keys)?.filter(|marks| marks.last < last)
     {
-        notes.marks(group.name, crate::keyspace::stream::progress::Marks::skipping(last, keys));
+        notes.marks(group.name, crate::keyspace::stream::progress::Marks::skipping(last, marks.read, keys));
     }
-    if !claimed.is_empty() || group.consumer(arguments.get(3), keys)?.is_none() {
-        notes.consumer(group.name, arguments.get(3), now_ms);
-    }
+    note_attempt(&group, arguments.get(3), !claimed.is_empty(), &mut notes, keys)?;
     notes.write(group.key, keys)?;
     Ok(Reply::Array(claimed))
 }
@@ -272,9 +270,7 @@ fn xautoclaim(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Nod
             Some(_) => {}
         }
     }
-    if !claimed.is_empty() || group.consumer(arguments.get(3), keys)?.is_none() {
-        notes.consumer(group.name, arguments.get(3), now_ms);
-    }
+    note_attempt(&group, arguments.get(3), !claimed.is_empty(), &mut notes, keys)?;
     notes.write(group.key, keys)?;
     let next = Reply::bulk(next.unwrap_or(EntryId::MIN).to_string());
     Ok(Reply::Array(vec![next, Reply::Array(claimed), Reply::Array(gone)]))

@@ -1,13 +1,15 @@
-//! `XADD`, `XTRIM` and `XDEL`: assign ids to new entries, and remove entries.
+//! `XADD`, `XTRIM`, `XDEL` and `XSETID`: assign ids to new entries, and remove entries.
 
+use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
-use replica::{ByteString, CellKind, Keys, Start, Write};
+use replica::{ByteString, Capabilities, CellId, CellKind, Keys, Read, Start, Write};
 
-use crate::command::data::streams::{invalid_id, last_id, length};
+use crate::command::data::streams::{invalid_id, keeps_state, stream};
 use crate::command::limits::check_value;
-use crate::keyspace::stream::{EntryId, group, pack};
+use crate::keyspace::stream::state::{State, Stream};
+use crate::keyspace::stream::{EntryId, LastGiven, group, pack};
 use crate::node::Node;
 use crate::request::arguments::Arguments;
 use crate::request::error::{Done, Refused};
@@ -52,17 +54,21 @@ fn trim_options(arguments: &Arguments<'_>, at: usize) -> Result<(Trim, u64, usiz
     Ok((trim, limit, next))
 }
 
-fn trim(keys: &mut Keys<'_, '_>, key: &[u8], what: Trim, limit: u64) -> Result<u64, Refused> {
+fn trim(
+    keys: &mut Keys<'_, '_>,
+    key: &[u8],
+    stream: &Stream,
+    (what, limit): (Trim, u64),
+    node: &Node,
+) -> Result<u64, Refused> {
     let surplus = match what {
-        Trim::MaxLen(most) => length(keys, key)?.saturating_sub(most),
+        Trim::MaxLen(most) => stream.length.saturating_sub(most),
         Trim::MinId(_) => u64::MAX,
     };
     let (most, mut names) = (surplus.min(limit), Vec::new());
     if most > 0 {
         keys.walk(key, CellKind::Entry, Start::First, &mut |name, _| {
-            if let (Trim::MinId(least), Some(id)) = (what, EntryId::from_name(name))
-                && id >= least
-            {
+            if EntryId::from_name(name).is_none_or(|id| matches!(what, Trim::MinId(least) if id >= least)) {
                 return ControlFlow::Break(());
             }
             names.push(ByteString::from(name));
@@ -71,6 +77,10 @@ fn trim(keys: &mut Keys<'_, '_>, key: &[u8], what: Trim, limit: u64) -> Result<u
     }
     let count = names.len() as u64;
     if count > 0 {
+        // The state comes first: without a cell the key would lose its TTL.
+        if keeps_state(node) {
+            State { removed: stream.state.removed.saturating_add(count), ..stream.state }.write(key, keys)?;
+        }
         keys.write(key, &Write::Remove(CellKind::Entry, names))?;
     }
     Ok(count)
@@ -125,19 +135,24 @@ pub(super) fn xadd(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Ar
     let packed = pack(&fields);
     check_value(node, &packed)?;
     let wanted = WantedId::parse(arguments.get(at))?;
-    let count = length(keys, key)?;
-    if count == 0 && !makes && group::groups(key, keys)?.is_empty() {
+    let mut stream = stream(keys, key)?;
+    if !stream.exists && !makes {
         return Ok(Reply::Null);
     }
-    // The id of a removed entry may be reused, unless a group has read it: that group would skip the new entry.
-    let last = if count == 0 { None } else { last_id(keys, key)? };
-    let last = last.max(group::last_given(key, keys)?);
+    // Without the state, at least no id that a group has read is reused: that group would skip the new entry.
+    let read = if keeps_state(node) { None } else { group::last_given(key, keys)? };
+    let last = Some(stream.state.last).filter(|last| *last > EntryId::MIN).max(read);
+    let full = || Reply::error("ERR The stream has exhausted the last possible ID, unable to add more items");
+    if last == Some(EntryId::MAX) {
+        return Err(full().into());
+    }
     let among = (node.view().members.current().count() > 1).then_some(node.id);
     let too_small = || Reply::error("ERR The ID specified in XADD is equal or smaller than the target stream top item");
     let id = match wanted {
         WantedId::Next => {
-            let full = "ERR The stream has exhausted the last possible ID, unable to add more items";
-            node.last_given.next(last, keys.now_ms(), among).ok_or_else(|| Reply::error(full))?
+            let is_ahead = keeps_state(node) && stream.state.last.ms > keys.now_ms();
+            let given = if is_ahead { &LastGiven::default() } else { &node.last_given };
+            given.next(last, keys.now_ms(), among).ok_or_else(full)?
         }
         WantedId::NextOf(ms) => EntryId::after(last, ms, among).ok_or_else(too_small)?,
         WantedId::Given(id) => id,
@@ -146,13 +161,14 @@ pub(super) fn xadd(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Ar
         return Err(too_small().into());
     }
     keys.write(key, &Write::Put(CellKind::Entry, vec![(id.name(), ByteString(packed))]))?;
-    if let Some((what, limit)) = trimming {
-        trim(keys, key, what, limit)?;
+    if let Some(trimming) = trimming {
+        (stream.length, stream.state.last) = (stream.length + 1, id);
+        trim(keys, key, &stream, trimming, node)?;
     }
     Ok(Reply::bulk(id.to_string()))
 }
 
-pub(super) fn xtrim(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, _: &Arc<Node>) -> Done {
+pub(super) fn xtrim(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) -> Done {
     if !arguments.is(2, "MAXLEN") && !arguments.is(2, "MINID") {
         return Err(Reply::syntax_error().into());
     }
@@ -160,17 +176,59 @@ pub(super) fn xtrim(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, _: &Arc<
     if next < arguments.len() {
         return Err(Reply::syntax_error().into());
     }
-    length(keys, arguments.get(1))?;
-    Ok(Reply::Integer(trim(keys, arguments.get(1), what, limit)? as i64))
+    let stream = stream(keys, arguments.get(1))?;
+    Ok(Reply::Integer(trim(keys, arguments.get(1), &stream, (what, limit), node)? as i64))
 }
 
-pub(super) fn xdel(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, _: &Arc<Node>) -> Done {
-    let ids: Option<Vec<EntryId>> = arguments.skip(2).map(|id| EntryId::parse(id, 0)).collect();
-    let ids = ids.ok_or_else(invalid_id)?;
+pub(super) fn xdel(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) -> Done {
     let key = arguments.get(1);
-    if length(keys, key)? == 0 {
-        return Ok(Reply::Integer(0));
+    let Stream { exists: true, state, .. } = stream(keys, key)? else { return Ok(Reply::Integer(0)) };
+    let cell = |id| EntryId::parse(id, 0).map(|id| CellId { kind: CellKind::Entry, name: id.name().0 });
+    let cells: Option<BTreeSet<CellId>> = arguments.skip(2).map(cell).collect();
+    let found = keys.read(key, &Read::Cells(cells.ok_or_else(invalid_id)?.into_iter().collect()))?;
+    let ids: Vec<EntryId> = found.of(CellKind::Entry).filter_map(|(name, _)| EntryId::from_name(name)).collect();
+    let Some(max_deleted) = ids.iter().max().map(|id| state.max_deleted.max(*id)) else { return Ok(Reply::Integer(0)) };
+    if keeps_state(node) {
+        State { removed: state.removed.saturating_add(ids.len() as u64), max_deleted, ..state }.write(key, keys)?;
     }
-    let names = ids.into_iter().map(EntryId::name).collect();
-    Ok(Reply::Integer(keys.write(key, &Write::Remove(CellKind::Entry, names))?.changed as i64))
+    keys.write(key, &Write::Remove(CellKind::Entry, ids.iter().map(|id| id.name()).collect()))?;
+    Ok(Reply::count(ids.len()))
+}
+
+/// `XSETID key id [ENTRIESADDED n] [MAXDELETEDID id]`
+pub(super) fn xsetid(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) -> Done {
+    let id_at = |at| EntryId::parse(arguments.get(at), 0).ok_or_else(invalid_id);
+    let too_small = |what: &str, than: &str| {
+        Err(Reply::error(format!("ERR The {what} specified in XSETID is smaller than {than}")).into())
+    };
+    let (key, last, mut added, mut max_deleted) = (arguments.get(1), id_at(2)?, None, None);
+    for at in (3..arguments.len()).step_by(2) {
+        match arguments.word(at).as_str() {
+            "ENTRIESADDED" if at + 1 < arguments.len() => {
+                added = Some(
+                    u64::try_from(arguments.integer(at + 1)?)
+                        .map_err(|_| Reply::error("ERR entries_added must be positive"))?,
+                );
+            }
+            "MAXDELETEDID" if at + 1 < arguments.len() => match id_at(at + 1)? {
+                id if id > last => return too_small("ID", "the provided max_deleted_entry_id"),
+                id => max_deleted = Some(id).filter(|id| *id > EntryId::MIN),
+            },
+            _ => return Err(Reply::syntax_error().into()),
+        }
+    }
+    let stream = stream(keys, key)?;
+    if !stream.exists {
+        return Err(Reply::error("ERR no such key").into());
+    } else if last < stream.state.max_deleted {
+        return too_small("ID", "current max_deleted_entry_id");
+    } else if Some(last) < stream.top {
+        return too_small("ID", "the target stream top item");
+    }
+    let Some(removed) = added.unwrap_or(stream.added()).checked_sub(stream.length) else {
+        return too_small("entries_added", "the target stream length");
+    };
+    node.require(Capabilities::STREAM_STATE, "has no XSETID")?;
+    State { last, removed, max_deleted: max_deleted.unwrap_or(stream.state.max_deleted) }.write(key, keys)?;
+    Ok(Reply::ok())
 }

@@ -78,7 +78,7 @@ impl Subject for Stream {
                 let mark = Mark { last: id(number), seen, unread: Vec::new() };
                 let bytes = match self.marks() {
                     Some(marks) => marks.note_with(mark).0,
-                    None => note(mark.last, &[mark]).0,
+                    None => note(mark.last, &[mark], super::EntriesRead::Derived).0,
                 };
                 let entry = Entry { at: Hlc(0), content: Content::Value { bytes, seen: Vec::new() } };
                 let dot = Dot::new(self.actor, known.max(&self.actor) + 1);

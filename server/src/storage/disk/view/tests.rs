@@ -98,6 +98,7 @@ impl Threads {
     fn log(&mut self, records: &Logged, piece: Piece) {
         for job in piece.jobs {
             match job {
+                Job::Joint(_) => unreachable!("there is one view"),
                 Job::Batch { worker, frame, .. } => {
                     self.pins[worker].get_or_insert_with(|| records.pin());
                     records.append(vec![frame], &mut std::iter::empty(), Sync::Later).unwrap();

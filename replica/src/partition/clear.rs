@@ -1,0 +1,64 @@
+//! Removes all keys of a partition, or of one of its namespaces.
+
+use crate::error::StoreError;
+use crate::message::Change;
+use crate::model::namespace::Namespace;
+use crate::model::place::Place;
+use crate::operation::{Failure, Write};
+use crate::partition::Partition;
+use crate::partition::cursor::Records;
+use crate::partition::write::{Put, Writing};
+use crate::record;
+use crate::store::Txn;
+
+impl Partition {
+    /// Removes the keys of a namespace, or with `None` of all. It takes one event if no other namespace has keys.
+    pub(super) fn clear(
+        &mut self,
+        txn: &mut Txn<'_>,
+        namespace: Option<Namespace>,
+        writing: &mut Writing,
+    ) -> Result<(), Failure> {
+        let all = self.meta.live_keys;
+        let Some(namespace) = namespace.filter(|it| self.meta.namespaced.of(*it, all) < all) else {
+            return Ok(self.clear_all(txn, writing)?);
+        };
+        if self.meta.namespaced.of(namespace, all) == 0 {
+            return Ok(());
+        }
+        for key in self.keys(txn)?.into_iter().filter(|key| Namespace::split(key).0 == namespace) {
+            let mut own = writing.another();
+            self.write_key(txn, &key, &Write::RemoveKey, &mut own)?;
+            writing.add(own);
+        }
+        Ok(())
+    }
+
+    /// Removes everything in the partition in one event.
+    fn clear_all(&mut self, txn: &mut Txn<'_>, writing: &mut Writing) -> Result<(), StoreError> {
+        // Skip the scan of a partition that was never written. As with a page of keys, it can be expensive.
+        if self.meta.live_keys == 0 && (self.meta.clock.is_empty() || self.keys(txn)?.is_empty()) {
+            return Ok(());
+        }
+        writing.written.changed = self.meta.live_keys;
+        let mut seen = self.meta.clock.clone();
+        seen.union(&self.meta.residual);
+        let (mut keys, mut resets) = (Records::new(record::keys(self.id)), Vec::new());
+        let is_unread = self.may_remove_unread(txn, None)?;
+        while !is_unread && let Some((path, stored)) = keys.next(txn)? {
+            let open = self.open_record(path, &stored)?;
+            let of_key = self.see_cells(txn, &open, &Put::Nothing, &mut seen)?;
+            resets.extend((!of_key.is_empty()).then_some((open.key, of_key)));
+        }
+        let change = Change { place: Place::Partition, dot: self.mint(), entry: None, seen };
+        self.remove_everything(txn, &change.seen)?;
+        self.add_to_clock(txn, change.dot, &change.place);
+        writing.own(change);
+        for (key, resets) in resets {
+            let mut open = self.open(txn, &key)?;
+            self.put_resets(txn, &mut open, resets, writing)?;
+            self.close(txn, open);
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,80 @@
+//! Visits the stored cells of one kind in name order, and builds their rank index.
+
+use std::ops::ControlFlow;
+
+use crate::error::StoreError;
+use crate::model::place::{CellId, CellKind};
+use crate::pack::key;
+use crate::partition::rank_index::{Draft, Order};
+use crate::partition::{Partition, Start, VisitCell};
+use crate::record;
+use crate::store::Txn;
+
+impl Partition {
+    /// Passes the rank index of the cells of a kind to `then`, building it if none is cached.
+    pub(super) fn with_order<R>(
+        &self,
+        txn: &Txn<'_>,
+        key: &[u8],
+        kind: CellKind,
+        then: impl FnOnce(&Order) -> R,
+    ) -> Result<R, StoreError> {
+        if let Some(order) = self.orders.borrow_mut().get(key, kind) {
+            return Ok(then(order));
+        }
+        let mut draft = Draft::new(kind);
+        self.walk(txn, key, kind, Start::First, &mut |name, cell| {
+            draft.add(name, &cell.live);
+            ControlFlow::Continue(())
+        })?;
+        Ok(self.orders.borrow_mut().make(key, draft, then))
+    }
+
+    pub(super) fn walk(
+        &self,
+        txn: &Txn<'_>,
+        key: &[u8],
+        kind: CellKind,
+        start: Start<'_>,
+        visit: &mut VisitCell<'_>,
+    ) -> Result<(), StoreError> {
+        let path = |name: &[u8]| record::cell(self.id, key, &CellId { kind, name: name.to_vec() });
+        let prefix = path(b"");
+        let has_ends = kind.has_ends();
+        let (mut damaged, mut reached) = (None, None);
+        let mut each = |path: &[u8], bytes: &[u8]| match key::unpack_cell(bytes, &self.names) {
+            Ok(cell) if crdt::reading::is_present(&cell.live) => {
+                let name = &path[prefix.len()..];
+                if has_ends && reached.is_none() {
+                    reached = Some(name.to_vec());
+                }
+                visit(name, &cell)
+            }
+            Ok(_) => ControlFlow::Continue(()),
+            Err(error) => {
+                damaged = Some(error);
+                ControlFlow::Break(())
+            }
+        };
+        match start {
+            Start::First => {
+                let known = self.ends.borrow().first(key, kind).map(path);
+                txn.scan(&prefix, known.as_ref().unwrap_or(&prefix), &mut each)?;
+            }
+            Start::From(name) => txn.scan(&prefix, &path(name), &mut each)?,
+            Start::After(name) => txn.scan(&prefix, &[&path(name)[..], &[0]].concat(), &mut each)?,
+            Start::Last => {
+                // The exclusive bound is the smallest name after the last one.
+                let known = self.ends.borrow().last(key, kind).map(|last| [&path(last)[..], &[0]].concat());
+                txn.scan_back(&prefix, known.as_deref(), &mut each)?;
+            }
+            Start::Before(name) => txn.scan_back(&prefix, Some(&path(name)), &mut each)?,
+        }
+        match (start, reached) {
+            (Start::First, Some(name)) if damaged.is_none() => self.ends.borrow_mut().is_first(key, kind, &name),
+            (Start::Last, Some(name)) if damaged.is_none() => self.ends.borrow_mut().is_last(key, kind, &name),
+            _ => {}
+        }
+        damaged.map_or(Ok(()), Err)
+    }
+}

@@ -1,0 +1,239 @@
+//! `INFO`: this node's state and statistics as text.
+
+use std::collections::BTreeMap;
+use std::fmt::Write as _;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use replica::{Answer, Failure, KeyCount, Namespace, PARTITIONS, PartitionId};
+
+use crate::clients::pubsub::Topic;
+use crate::command::admin::reflection::name_of;
+use crate::command::admin::settings::durability;
+use crate::command::data::keys::census;
+use crate::command::requests::everywhere_nearby;
+use crate::command::spec::flags::Flags;
+use crate::command::spec::registry::all;
+use crate::command::spec::{Command, IN_TURN, NO_KEYS, REDIS_VERSION, on_connection};
+use crate::node::Node;
+use crate::os::memory::memory;
+use crate::peer::Versions;
+use crate::request::arguments::Arguments;
+use crate::request::session::Session;
+use crate::request::step::Step;
+use crate::resp::Reply;
+
+pub(crate) static COMMANDS: &[Command] = &[on_connection(
+    "INFO",
+    -1,
+    &["loading", "stale", IN_TURN],
+    NO_KEYS,
+    "server",
+    "Returns this node's state and statistics as text.",
+    info,
+)
+.with(Flags::DESCRIBES_NODE)
+.categories(&["dangerous", "slow"])];
+
+fn info(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
+    let wanted: Vec<String> =
+        arguments.skip(1).map(|name| String::from_utf8_lossy(name).to_ascii_lowercase()).collect();
+    // Counting keys asks every partition, so do it only on request.
+    let counts = is_wanted("Keyspace", &wanted);
+    let asked = if counts { everywhere_nearby(session, node, &census(true, node)) } else { Vec::new() };
+    Step::ask_all(asked, move |answers, node| Reply::Verbatim(describe(node, &databases(&answers), &wanted)))
+}
+
+/// Adds up the censuses of the partitions. A script in a cluster reaches only one, and gets no counts.
+fn databases(answers: &[Answer]) -> BTreeMap<Namespace, KeyCount> {
+    let mut all = BTreeMap::<_, KeyCount>::new();
+    if !answers.contains(&Answer::Failed(Failure::NotOfOneKey)) {
+        answers
+            .iter()
+            .flat_map(Answer::census)
+            .for_each(|(database, count)| *all.entry(database).or_default() += count);
+    }
+    all
+}
+
+fn is_wanted(section: &str, wanted: &[String]) -> bool {
+    let is_it = |name: &String| name.eq_ignore_ascii_case(section);
+    let is_default = section != "Commandstats" && (wanted.is_empty() || wanted.iter().any(|name| name == "default"));
+    is_default || wanted.iter().any(|name| matches!(name.as_str(), "all" | "everything") || is_it(name))
+}
+
+fn describe(node: &Node, databases: &BTreeMap<Namespace, KeyCount>, wanted: &[String]) -> String {
+    let view = node.view();
+    let serving = PartitionId::all().filter(|p| view.replicas(*p).serving.contains(&node.id)).count();
+    let filling = PartitionId::all().filter(|p| view.replicas(*p).filling.contains(&node.id)).count();
+    let alive: Vec<String> = view.alive.iter().map(|other| view.name(*other)).collect();
+    let (now_s, uptime_s) = (crate::os::clock::wall_ms() / 1_000, node.started.elapsed().as_secs());
+    let mut text = String::new();
+    let mut section = |name: &str, lines: &[(&str, String)]| {
+        if !is_wanted(name, wanted) {
+            return;
+        }
+        // Writing into a string does not fail.
+        let _ = write!(text, "# {name}\r\n");
+        for (key, value) in lines {
+            let _ = write!(text, "{key}:{value}\r\n");
+        }
+        text.push_str("\r\n");
+    };
+    section(
+        "Server",
+        &[
+            ("redis_version", REDIS_VERSION.to_owned()),
+            ("dotted_version", env!("CARGO_PKG_VERSION").to_owned()),
+            ("redis_mode", "standalone".to_owned()),
+            ("os", std::env::consts::OS.to_owned()),
+            ("arch_bits", usize::BITS.to_string()),
+            ("process_id", std::process::id().to_string()),
+            ("run_id", node.id.to_string()),
+            ("tcp_port", node.options.listen.port().to_string()),
+            ("server_time_usec", crate::os::clock::wall().as_micros().to_string()),
+            ("uptime_in_seconds", uptime_s.to_string()),
+            ("uptime_in_days", (uptime_s / 86_400).to_string()),
+        ],
+    );
+    section(
+        "Clients",
+        &[
+            ("connected_clients", node.clients.count().to_string()),
+            ("blocked_clients", node.waiting_clients.count().to_string()),
+            ("tracking_clients", node.tracking.count().to_string()),
+            ("maxclients", node.config.max_clients.get().to_string()),
+        ],
+    );
+    let (used, max_memory) = (node.memory.used_bytes(), node.config.max_memory.get());
+    let ((resident, peak), (hits, misses), (taken, given)) = (memory(), node.stats.reads(), node.stats.bytes());
+    let errors = node.stats.errors();
+    section(
+        "Memory",
+        &[
+            ("used_memory", used.to_string()),
+            ("used_memory_human", in_words(used)),
+            ("used_memory_rss", resident.to_string()),
+            ("used_memory_rss_human", in_words(resident)),
+            ("used_memory_peak", peak.to_string()),
+            ("used_memory_peak_human", in_words(peak)),
+            ("used_memory_dataset", node.memory.dataset_bytes().to_string()),
+            ("maxmemory", max_memory.to_string()),
+            ("maxmemory_human", in_words(max_memory)),
+            ("maxmemory_policy", node.config.eviction().name()),
+            ("used_disk", node.memory.stored_bytes().to_string()),
+            ("maxdisk", node.config.max_disk.get().to_string()),
+            ("mem_clients_normal", node.clients.buffered_bytes().to_string()),
+            ("mem_fragmentation_ratio", format!("{:.2}", resident as f64 / used as f64)),
+        ],
+    );
+    section(
+        "Persistence",
+        &[
+            ("loading", "0".to_owned()),
+            ("rdb_changes_since_last_save", "0".to_owned()),
+            ("rdb_bgsave_in_progress", "0".to_owned()),
+            ("rdb_last_save_time", now_s.to_string()),
+            ("rdb_last_bgsave_status", "ok".to_owned()),
+            ("aof_enabled", u8::from(!node.options.is_in_memory()).to_string()),
+            ("aof_rewrite_in_progress", "0".to_owned()),
+            ("aof_last_write_status", "ok".to_owned()),
+            ("durability", durability(node).to_owned()),
+            ("damage_met", u8::from(node.disk.has_met_damage()).to_string()),
+        ],
+    );
+    section(
+        "Stats",
+        &[
+            ("total_connections_received", (node.next_client.load(Ordering::Relaxed) - 1).to_string()),
+            ("total_commands_processed", node.stats.commands().to_string()),
+            ("instantaneous_ops_per_sec", node.stats.commands_per_second().to_string()),
+            ("total_net_input_bytes", taken.to_string()),
+            ("total_net_output_bytes", given.to_string()),
+            ("total_error_replies", errors.values().sum::<u64>().to_string()),
+            ("rejected_connections", node.stats.refused_clients().to_string()),
+            ("expired_keys", node.stats.ended_keys().to_string()),
+            ("evicted_keys", node.stats.evicted_keys().to_string()),
+            ("evicted_clients", node.stats.evicted_clients().to_string()),
+            ("keyspace_hits", hits.to_string()),
+            ("keyspace_misses", misses.to_string()),
+            ("pubsub_channels", node.pubsub.channels(Topic::Channel).len().to_string()),
+            ("pubsub_patterns", node.pubsub.patterns().to_string()),
+            ("tracking_total_keys", node.tracking.keys().to_string()),
+        ],
+    );
+    section("Replication", &[("role", "master".to_owned()), ("connected_slaves", "0".to_owned())]);
+    let [user, system] = cpu_times();
+    section("CPU", &[("used_cpu_sys", format!("{system:.2}")), ("used_cpu_user", format!("{user:.2}"))]);
+    let calls = all().filter(|_| is_wanted("Commandstats", wanted)).flat_map(|command| {
+        let line = move |(sub, number)| {
+            node.stats.calls.describe(number).map(|it| (format!("cmdstat_{}", name_of(command, sub)), it))
+        };
+        command.numbered().filter_map(line)
+    });
+    section("Commandstats", &borrowed(&calls.collect::<Vec<_>>()));
+    let errors = errors.iter().map(|(code, count)| (format!("errorstat_{code}"), format!("count={count}")));
+    section("Errorstats", &borrowed(&errors.collect::<Vec<_>>()));
+    section("Cluster", &[("cluster_enabled", node.config.announce_cluster.to_string())]);
+    section(
+        "Dotted",
+        &[
+            ("node", view.name(node.id)),
+            ("node_id", node.id.to_string()),
+            (
+                "peer_address",
+                view.members.nodes.get(&node.id).map_or(String::new(), |own| own.peer_address.to_string()),
+            ),
+            ("http_address", node.http_address.map_or(String::new(), |address| address.to_string())),
+            ("tls_address", node.tls_address.map_or(String::new(), |address| address.to_string())),
+            ("https_address", node.https_address.map_or(String::new(), |address| address.to_string())),
+            ("incarnation", node.incarnation().0.to_string()),
+            ("layout_version", view.members.version().to_string()),
+            ("replicas", view.members.replicas.to_string()),
+            ("one_slot", u8::from(node.slots.are_one()).to_string()),
+            ("cross_slot_prefixes", node.cross_slot_prefixes().join(",")),
+            ("members", view.members.current().count().to_string()),
+            ("alive", alive.join(",")),
+            ("partitions", PARTITIONS.to_string()),
+            ("partitions_serving", serving.to_string()),
+            ("partitions_filling", filling.to_string()),
+            ("workers", node.workers().to_string()),
+            ("cluster", view.members.cluster.to_string()),
+            ("peer_protocol", Versions::OURS.newest.to_string()),
+            ("peer_queue_bytes", node.peers.queued_bytes().to_string()),
+            ("standing_bytes", node.peers.counters.standing_bytes().to_string()),
+        ],
+    );
+    let counted = node.peers.counters.all().map(|(name, _, value)| (name, value.to_string()));
+    section("Peers", &counted);
+    let keys = databases.iter().map(|(database, KeyCount { keys, expiring, ttl_ms, .. })| {
+        (
+            format!("db{database}"),
+            format!("keys={keys},expires={expiring},avg_ttl={}", ttl_ms / u128::from(*expiring).max(1)),
+        )
+    });
+    section("Keyspace", &borrowed(&keys.collect::<Vec<_>>()));
+    text
+}
+
+fn borrowed(lines: &[(String, String)]) -> Vec<(&str, String)> {
+    lines.iter().map(|(name, value)| (name.as_str(), value.clone())).collect()
+}
+
+/// Formats a size as Redis does: `1.50M`.
+fn in_words(bytes: u64) -> String {
+    let units = [(1 << 30, "G"), (1 << 20, "M"), (1 << 10, "K")];
+    match units.into_iter().find(|(size, _)| bytes >= *size) {
+        Some((size, unit)) => format!("{:.2}{unit}", bytes as f64 / size as f64),
+        None => format!("{bytes}B"),
+    }
+}
+
+/// Returns the process's user and system CPU time in seconds, or 0 if the system does not report it.
+fn cpu_times() -> [f64; 2] {
+    let stat = std::fs::read_to_string("/proc/self/stat").unwrap_or_default();
+    // Skip the process name, which is in parentheses and may contain any character.
+    let mut fields = stat.rsplit(") ").next().unwrap_or_default().split(' ').skip(11);
+    // Linux reports these in hundredths of a second.
+    [(); 2].map(|()| fields.next().and_then(|ticks| ticks.parse::<f64>().ok()).unwrap_or(0.0) / 100.0)
+}

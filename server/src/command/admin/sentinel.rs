@@ -1,0 +1,79 @@
+//! `SENTINEL`: the discovery commands of Redis Sentinel.
+//!
+//! Every node takes writes, so each answers as a sentinel whose master is that node itself. A client that is given all
+//! nodes as its sentinels finds a live one, and another when that fails.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use crate::command::admin::cluster::id_of;
+use crate::command::spec::{Command, NO_KEYS, on_connection, subcommands};
+use crate::node::Node;
+use crate::request::arguments::Arguments;
+use crate::request::session::Session;
+use crate::request::step::Step;
+use crate::resp::Reply;
+
+pub(crate) static COMMANDS: &[Command] = &[on_connection(
+    "SENTINEL",
+    -2,
+    &["noscript"],
+    NO_KEYS,
+    "connection",
+    "Answers as a Redis Sentinel whose master is this node: GET-MASTER-ADDR-BY-NAME, MASTERS, MASTER, SENTINELS and more.",
+    sentinel,
+)
+.subcommands(subcommands::SENTINEL)];
+
+fn sentinel(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
+    let (view, reached) = (node.view(), session.client.local_address.parse::<SocketAddr>().ok());
+    let mut own = view.members.nodes.get(&node.id).map_or(node.options.listen, |own| own.client_address);
+    if let Some(reached) = reached {
+        if own.ip().is_unspecified() {
+            own.set_ip(reached.ip());
+        }
+        if node.tls_address.is_some_and(|tls| tls.port() == reached.port()) {
+            own.set_port(reached.port());
+        }
+    }
+    let others = view
+        .members
+        .current()
+        .filter(|(id, it)| **id != node.id && view.alive.contains(id) && !it.client_address.ip().is_unspecified());
+    let others: Vec<Reply> =
+        others.map(|(id, it)| described(&id_of(*id), it.client_address, &id_of(*id), "sentinel", [])).collect();
+    let master = |name: &str| {
+        let counts = [("num-slaves", 0), ("num-other-sentinels", others.len()), ("quorum", 1)];
+        described(name, own, &id_of(node.id), "master", counts)
+    };
+    let reply = match arguments.word(1).as_str() {
+        "GET-MASTER-ADDR-BY-NAME" => Reply::array([own.ip().to_string(), own.port().to_string()]),
+        "MASTERS" => Reply::Array(vec![master(&node.options.sentinel_master)]),
+        "MASTER" => master(&arguments.text(2)),
+        "SENTINELS" => Reply::Array(others),
+        "MYID" => Reply::bulk(id_of(node.id)),
+        "CKQUORUM" => {
+            Reply::Simple(format!("OK {} usable Sentinels. Every node takes writes", others.len() + 1).into())
+        }
+        // `REPLICAS` and `SLAVES`: clients then read from the master.
+        _ => Reply::Array(Vec::new()),
+    };
+    reply.into()
+}
+
+fn described<const N: usize>(
+    name: &str,
+    address: SocketAddr,
+    id: &str,
+    role: &str,
+    counts: [(&'static str, usize); N],
+) -> Reply {
+    let (ip, port) = (address.ip().to_string(), address.port().to_string());
+    let fields =
+        [("name", name), ("ip", &ip), ("port", &port), ("runid", id), ("flags", role), ("role-reported", role)];
+    let fields = fields
+        .map(|(name, value)| (name, value.to_owned()))
+        .into_iter()
+        .chain(counts.map(|(name, count)| (name, count.to_string())));
+    Reply::Map(fields.map(|(name, value)| (Reply::bulk(name), Reply::bulk(value))).collect())
+}

@@ -1,0 +1,181 @@
+//! `CONFIG`: reads and changes this node's settings.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use clap::ValueEnum as _;
+
+use crate::command::spec::{Command, NO_KEYS, on_connection, subcommands};
+use crate::config::notify_flags::Flags;
+use crate::config::redis::{Meaning, meaning, refusal};
+use crate::config::units::boolean;
+use crate::config::{AppendFsync, EvictionPolicy, Setting};
+use crate::glob;
+use crate::node::Node;
+use crate::request::arguments::Arguments;
+use crate::request::session::Session;
+use crate::request::step::Step;
+use crate::resp::Reply;
+use crate::storage::disk::Durability;
+
+/// The settings that can change and are not numbers.
+const NOTIFY: &str = "notify-keyspace-events";
+const POLICY: &str = "maxmemory-policy";
+
+pub(crate) static COMMANDS: &[Command] = &[on_connection(
+    "CONFIG",
+    -2,
+    &["admin", "noscript"],
+    NO_KEYS,
+    "server",
+    "Reads and changes this node's settings: GET pattern ..; SET name value ..; RESETSTAT; REWRITE.",
+    config,
+)
+.subcommands(subcommands::CONFIG)];
+
+pub(crate) fn durability(node: &Node) -> &'static str {
+    match (node.options.is_in_memory(), node.options.durability) {
+        (true, _) => "in-memory",
+        (false, Durability::Always) => "always",
+        (false, Durability::Interval) => "interval",
+        (false, Durability::None) => "none",
+    }
+}
+
+fn config(arguments: &Arguments<'_>, _: &mut Session, node: &Arc<Node>) -> Step {
+    if arguments.is(1, "GET") && arguments.len() > 2 {
+        return config_get(arguments, node).into();
+    }
+    if arguments.is(1, "SET") && arguments.len() > 3 && arguments.len().is_multiple_of(2) {
+        return config_set(arguments, node).into();
+    }
+    if (arguments.is(1, "RESETSTAT") || arguments.is(1, "REWRITE")) && arguments.len() == 2 {
+        // `REWRITE` always fails: changed settings do not outlive the process.
+        return if arguments.is(1, "RESETSTAT") {
+            node.stats.reset();
+            Reply::ok().into()
+        } else if node.options.config.is_some() {
+            Reply::error("ERR the server never rewrites its configuration file: edit it by hand").into()
+        } else {
+            Reply::error("ERR The server is running without a config file").into()
+        };
+    }
+    if arguments.is(1, "GET") || arguments.is(1, "SET") {
+        return Reply::wrong_number_of_arguments(&format!("config|{}", arguments.text(1).to_ascii_lowercase())).into();
+    }
+    Reply::error(format!("ERR unknown subcommand '{}'. Try CONFIG HELP.", arguments.text(1))).into()
+}
+
+fn config_get(arguments: &Arguments<'_>, node: &Node) -> Reply {
+    let yes = |yes: bool| if yes { "yes" } else { "no" }.to_owned();
+    let fsync = match node.options.durability {
+        Durability::Always => "always",
+        Durability::Interval => "everysec",
+        Durability::None => "no",
+    };
+    let mut values = vec![
+        ("appendfsync", fsync.to_owned()),
+        ("appendonly", yes(!node.options.is_in_memory())),
+        ("bind", node.options.listen.ip().to_string()),
+        ("cluster-enabled", yes(node.config.announce_cluster.get() > 0)),
+        ("databases", replica::Namespace::COUNT.to_string()),
+        ("dir", directory(node)),
+        ("durability", durability(node).to_owned()),
+        (POLICY, node.config.eviction().name()),
+        (NOTIFY, node.notifications.flags().to_string()),
+        ("port", node.options.listen.port().to_string()),
+        ("save", String::new()),
+    ];
+    values.extend(node.config.all().map(|setting| (setting.name, setting.to_string())));
+    // Add the startup options that cannot be changed, and the settings without effect.
+    let (fixed, ignored) = (node.options.in_force.iter().filter(|setting| !setting.is_secret), node.config.ignored());
+    values.extend(fixed.map(|setting| (&*setting.name, setting.value.clone().unwrap_or_default())));
+    values.extend(ignored.iter().map(|(name, value)| (name.as_str(), value.clone())));
+    let mut named = BTreeSet::new();
+    values.retain(|(name, _)| named.insert(*name));
+    let wanted =
+        |name: &str| arguments.skip(2).any(|pattern| glob::matches(&pattern.to_ascii_lowercase(), name.as_bytes()));
+    Reply::map(
+        values
+            .into_iter()
+            .filter(|(name, _)| wanted(name))
+            .map(|(name, value)| (Reply::copied(name.as_bytes()), Reply::bulk(value))),
+    )
+}
+
+/// Returns the absolute path of the data directory, or an empty string for an in-memory node.
+pub(crate) fn directory(node: &Node) -> String {
+    let path = std::path::absolute(&node.options.data).unwrap_or_else(|_| node.options.data.clone());
+    if node.options.is_in_memory() { String::new() } else { path.display().to_string() }
+}
+
+/// A checked part of `CONFIG SET`.
+enum Change<'n> {
+    Number(&'n Setting, u64),
+    Notifications(Flags),
+    Policy(EvictionPolicy),
+    Ignored(String, String),
+}
+
+impl<'n> Change<'n> {
+    /// Returns `None` if there is no such setting, and the reason if it cannot take this value.
+    fn of(name: &str, value: &str, node: &'n Node) -> Option<Result<Self, String>> {
+        let ignored = |is_met: bool, why: &str| {
+            is_met.then(|| Self::Ignored(name.into(), value.into())).ok_or_else(|| refusal(name, why))
+        };
+        let fixed = || Err("can't set immutable config".to_owned());
+        if let Some(setting) = node.config.all().find(|setting| setting.name == name) {
+            return Some(setting.parse(value).map(|value| Self::Number(setting, value)));
+        }
+        Some(match name {
+            NOTIFY => value.parse().map(Self::Notifications),
+            POLICY => EvictionPolicy::from_str(value, true).map(Self::Policy).map_err(|_| {
+                let names: Vec<String> = EvictionPolicy::value_variants().iter().map(|policy| policy.name()).collect();
+                format!("argument(s) must be one of the following: {}", names.join(", "))
+            }),
+            "appendonly" => boolean(value).ok_or("argument must be 'yes' or 'no'".to_owned()).and_then(|is_wanted| {
+                ignored(!is_wanted || !node.options.is_in_memory(), "this node was started without a data directory")
+            }),
+            "appendfsync" => AppendFsync::from_str(value, true).and_then(|wanted| {
+                ignored(wanted <= AppendFsync::of(node.options.durability), "restart the node with --appendfsync")
+            }),
+            "requirepass" => Err(refusal(name, "use ACL SETUSER default, or restart the node with --requirepass")),
+            _ if node.options.in_force.iter().any(|setting| setting.name == name) => fixed(),
+            _ => match meaning(name, value)? {
+                Meaning::Ignored if name != "tls-auth-clients" => ignored(true, ""),
+                Meaning::Refused(why) => ignored(false, why),
+                _ => fixed(),
+            },
+        })
+    }
+}
+
+/// Applies all of the given settings, or none.
+fn config_set(arguments: &Arguments<'_>, node: &Node) -> Reply {
+    let mut changes = Vec::new();
+    for at in (2..arguments.len()).step_by(2) {
+        let name = arguments.text(at).to_ascii_lowercase();
+        changes.push(match Change::of(&name, &arguments.text(at + 1), node) {
+            Some(Ok(change)) => change,
+            Some(Err(why)) => {
+                return Reply::error(format!("ERR CONFIG SET failed (possibly related to argument '{name}') - {why}"));
+            }
+            None => {
+                return Reply::error(format!("ERR Unknown option or number of arguments for CONFIG SET - '{name}'"));
+            }
+        });
+    }
+    for change in changes {
+        match change {
+            Change::Number(setting, value) => setting.set(value),
+            Change::Notifications(flags) => node.notifications.ask_for(flags),
+            Change::Policy(policy) => node.config.set_eviction(policy),
+            Change::Ignored(name, value) => node.config.ignore([(name, value)]),
+        }
+    }
+    node.fit_use_table();
+    node.memory.is_stuck.store(false, Ordering::Relaxed);
+    node.memory.is_needed.notify_one();
+    Reply::ok()
+}

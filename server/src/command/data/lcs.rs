@@ -1,0 +1,123 @@
+//! `LCS`: the longest common subsequence of two strings.
+
+use std::sync::Arc;
+
+use replica::{Answer, CellId, CellKind, Operation, Read};
+
+use crate::command::requests::request;
+use crate::command::spec::{Command, READ, TWO_KEYS, on_connection};
+use crate::node::Node;
+use crate::request::arguments::Arguments;
+use crate::request::error::{Refused, first_refusal};
+use crate::request::session::Session;
+use crate::request::step::Step;
+use crate::request::values::winner;
+use crate::resp::Reply;
+
+/// The maximum size of the table that `LCS` fills.
+const TABLE_CELLS: usize = 64 * 1024 * 1024;
+
+pub(crate) static COMMANDS: &[Command] =
+    &[on_connection("LCS", -3, READ, TWO_KEYS, "string", "Returns the longest common subsequence of two values.", lcs)];
+
+/// The options that choose the reply.
+#[derive(Default)]
+struct Wanted {
+    length: bool,
+    ranges: bool,
+    range_lengths: bool,
+    shortest_range: usize,
+}
+
+impl Wanted {
+    fn parse(arguments: &Arguments<'_>) -> Result<Self, Refused> {
+        let (mut wanted, mut at) = (Self::default(), 3);
+        while at < arguments.len() {
+            match arguments.word(at).as_str() {
+                "LEN" => wanted.length = true,
+                "IDX" => wanted.ranges = true,
+                "WITHMATCHLEN" => wanted.range_lengths = true,
+                "MINMATCHLEN" if at + 1 < arguments.len() => {
+                    at += 1;
+                    wanted.shortest_range = usize::try_from(arguments.integer(at)?).unwrap_or(0);
+                }
+                _ => return Err(Reply::syntax_error().into()),
+            }
+            at += 1;
+        }
+        if wanted.length && wanted.ranges {
+            return Err(Reply::error("ERR If you want both the length and indexes, please just use IDX.").into());
+        }
+        Ok(wanted)
+    }
+
+    fn reply(&self, x: &[u8], y: &[u8]) -> Reply {
+        if (x.len() + 1).saturating_mul(y.len() + 1) > TABLE_CELLS {
+            return Reply::error(format!(
+                "ERR the values are too long for LCS: the product of their lengths is over {TABLE_CELLS}"
+            ));
+        }
+        let matches = matches(x, y);
+        if self.length {
+            return Reply::count(matches.len());
+        }
+        if !self.ranges {
+            return Reply::bulk(matches.iter().rev().map(|(at, _)| x[*at]).collect::<Vec<u8>>());
+        }
+        let runs = matches.chunk_by(|later, earlier| (earlier.0 + 1, earlier.1 + 1) == *later);
+        let ranges = runs.filter(|run| run.len() >= self.shortest_range).map(|run| {
+            let ends = [run[0].0, run[0].1].map(|last| Reply::array([last + 1 - run.len(), last].map(Reply::count)));
+            Reply::Array(ends.into_iter().chain(self.range_lengths.then(|| Reply::count(run.len()))).collect())
+        });
+        Reply::map(
+            [("matches", Reply::Array(ranges.collect())), ("len", Reply::count(matches.len()))]
+                .map(|(name, it)| (Reply::bulk(name), it)),
+        )
+    }
+}
+
+fn lcs(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
+    let wanted = Wanted::parse(arguments);
+    let ask = |at| request(session, node, arguments.get(at), Operation::Read(Read::Cells(vec![CellId::value()])));
+    Step::Ask(
+        [1, 2].map(ask).into(),
+        Box::new(move |answers, node| {
+            let [Answer::Found(x), Answer::Found(y)] = &answers[..] else {
+                return first_refusal(&answers, node).unwrap_or(Reply::Null).into();
+            };
+            if [x, y].iter().any(|found| found.kind.is_some_and(|kind| kind != CellKind::Value)) {
+                return Reply::error("ERR The specified keys must contain string values").into();
+            }
+            let [x, y] = [x, y].map(|found| winner(found, &CellId::value()).unwrap_or_default());
+            wanted.map_or_else(|refused| refused.at_once(node), |wanted| wanted.reply(&x, &y).into())
+        }),
+    )
+}
+
+/// Returns the positions of the subsequence's bytes in both strings, last first. O(product of the lengths) in time and
+/// memory.
+fn matches(x: &[u8], y: &[u8]) -> Vec<(usize, usize)> {
+    let width = y.len() + 1;
+    let mut table = vec![0_u32; (x.len() + 1) * width];
+    for i in 1..=x.len() {
+        for j in 1..=y.len() {
+            table[i * width + j] = if x[i - 1] == y[j - 1] {
+                table[(i - 1) * width + j - 1] + 1
+            } else {
+                table[(i - 1) * width + j].max(table[i * width + j - 1])
+            };
+        }
+    }
+    let (mut i, mut j, mut found) = (x.len(), y.len(), Vec::new());
+    while i > 0 && j > 0 {
+        if x[i - 1] == y[j - 1] {
+            (i, j) = (i - 1, j - 1);
+            found.push((i, j));
+        } else if table[(i - 1) * width + j] > table[i * width + j - 1] {
+            i -= 1;
+        } else {
+            j -= 1;
+        }
+    }
+    found
+}

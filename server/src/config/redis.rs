@@ -1,0 +1,154 @@
+//! The settings of Redis and Valkey: which become flags of Dotted, which have no effect, and which are refused.
+
+use std::ffi::OsString;
+
+use clap::Command;
+
+use crate::config::units::boolean;
+use crate::error::Error;
+
+/// The effect of a Redis setting.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Meaning {
+    /// It sets this flag to this value.
+    Flag(&'static str, String),
+    /// It tunes something that Dotted lacks, or asks for less than Dotted does anyway.
+    Ignored,
+    /// It affects security or durability, and cannot be honoured for this reason.
+    Refused(&'static str),
+}
+
+/// The settings without effect. A name that ends in `*` is a prefix.
+const IGNORED: &str = "
+    acl-pubsub-default active-* activedefrag activerehashing always-show-logo aof-* aof_rewrite_cpulist appenddirname
+    appendfilename array-* auto-aof-* availability-zone bgsave-cpulist bgsave_cpulist bind-source-addr bio-cpulist
+    bio_cpulist busy-reply-threshold client-default-resp client-output-buffer-limit client-query-buffer-limit cluster-*
+    commandlog-* crash-* daemonize dbfilename debug-context disable-thp dual-channel-replication-enabled dynamic-hz
+    enable-debug-assert enable-debug-command enable-module-command enable-protected-configs events-per-io-thread
+    extended-redis-compatibility gopher-enabled hash-max-* hash-seed hide-user-data-from-log hll-sparse-max-bytes hz
+    ignore-warnings import-mode io-threads* jemalloc-bg-thread key-load-delay key-memory-histograms latency-* lazyexpire-*
+    lazyfree-* lfu-* list-* loading-process-events-interval-bytes locale-collate log-timestamp-format logfile lookahead
+    lua-enable-* lua-replicate-commands masterauth masteruser max-new-* maxmemory-eviction-tenacity maxmemory-samples
+    min-io-threads-avoid-copy-reply min-replicas-max-lag min-slaves-max-lag min-string-size-avoid-copy-reply* mptcp
+    no-appendfsync-on-rewrite oom-score-adj* pidfile prefetch-batch-max-size primaryauth primaryuser proc-title-template
+    propagation-error-behavior proto-max-bulk-len rdb* rdma-* repl-* replica-* sanitize-dump-payload save server-cpulist
+    server_cpulist set-max-* set-proc-title shutdown-* slave-* slot-migration-* slowlog-entry-* slowlog-max-len
+    socket-mark-id stop-writes-on-bgsave-error stream-idmp-* stream-node-* supervised syslog-* tcp-backlog tcp-keepalive
+    tls-auto-reload-interval tls-dh-params-file tls-prefer-server-ciphers tls-session-* use-exit-on-panic watchdog-period
+    zset-max-*";
+
+/// Returns the effect of a Redis setting that is not also a flag of Dotted, or `None` if there is no such setting.
+pub(crate) fn meaning(name: &str, value: &str) -> Option<Meaning> {
+    use Meaning::{Flag, Ignored, Refused};
+    let is_off = value.is_empty() || boolean(value) == Some(false);
+    let unless_off = |why| if is_off { Ignored } else { Refused(why) };
+    Some(match name {
+        "dir" => Flag("data", value.to_owned()),
+        "loglevel" => match value.to_ascii_lowercase().as_str() {
+            "notice" | "verbose" => Flag("log-level", "info".to_owned()),
+            "warning" => Flag("log-level", "warn".to_owned()),
+            "nothing" => Flag("log-level", "error".to_owned()),
+            level => Flag("log-level", level.to_owned()),
+        },
+        "tls-cert-file" | "tls-key-file" | "tls-ca-cert-file" if value.is_empty() => Ignored,
+        "tls-cert-file" => Flag("tls-cert", value.to_owned()),
+        "tls-key-file" => Flag("tls-key", value.to_owned()),
+        "tls-ca-cert-file" => Flag("tls-ca", value.to_owned()),
+        // See `without_client_certificates`.
+        "tls-auth-clients" => Ignored,
+        "tls-protocols" if value.to_ascii_lowercase().contains("tlsv1.2") => Ignored,
+        "tls-protocols" | "tls-ciphers" | "tls-ciphersuites" => {
+            unless_off("Dotted speaks TLS 1.2 and 1.3 with a fixed set of modern cipher suites")
+        }
+        "tls-ca-cert-dir" => unless_off("put the certificates in one file, and name it in tls-ca-cert-file"),
+        "tls-key-file-pass" | "tls-client-key-file-pass" => unless_off("Dotted cannot read an encrypted key"),
+        "tls-auth-clients-user" => unless_off("a client's certificate does not select its user: use AUTH"),
+        "tls-replication" | "tls-cluster" | "tls-client-cert-file" | "tls-client-key-file" => {
+            unless_off("use peer-tls-cert, peer-tls-key and peer-tls-ca to encrypt the links between nodes")
+        }
+        "unixsocketgroup" => unless_off("the socket belongs to the group of the process"),
+        "rename-command" => Refused("use an ACL file (aclfile) to deny commands"),
+        "user" => Refused("move the user lines into an ACL file, and name it in aclfile"),
+        "loadmodule" => Refused("Dotted has no modules"),
+        "replicaof" | "slaveof" if value.is_empty() || value.eq_ignore_ascii_case("no one") => Ignored,
+        "replicaof" | "slaveof" => {
+            Refused("use --join to add a node to a cluster, or `dotted import --follow` to copy a running Redis")
+        }
+        "cluster-enabled" => unless_off("use --join to form a cluster, and announce-cluster for cluster clients"),
+        "min-replicas-to-write" | "min-slaves-to-write" => unless_off("use write-quorum and strict-quorum"),
+        "databases" if value.parse::<usize>().is_ok_and(|count| count <= replica::Namespace::COUNT) => Ignored,
+        "databases" => Refused("Dotted has 16 databases"),
+        _ => {
+            let is_it = |known: &str| known.strip_suffix('*').map_or(known == name, |prefix| name.starts_with(prefix));
+            let is_name = name.len() <= 64 && name.bytes().all(|it| it.is_ascii_alphanumeric() || b"-_".contains(&it));
+            (is_name && IGNORED.split_whitespace().any(is_it)).then_some(Ignored)?
+        }
+    })
+}
+
+/// Returns whether these settings without effect say that clients need no certificate, although a CA is set.
+pub(crate) fn without_client_certificates(ignored: &[(String, String)]) -> bool {
+    let last = ignored.iter().rfind(|(name, _)| name == "tls-auth-clients");
+    last.is_some_and(|(_, value)| boolean(value) != Some(true))
+}
+
+/// Returns the message that refuses a setting.
+pub(crate) fn refusal(name: &str, why: &str) -> String {
+    format!("{name} cannot be honoured: {why}")
+}
+
+/// The arguments of `dotted serve`, with those in the style of `redis-server` translated.
+#[derive(Debug, Default)]
+#[non_exhaustive]
+pub struct Translated {
+    /// The flags of Dotted.
+    pub flags: Vec<OsString>,
+    /// The Redis settings without effect, with their values.
+    pub ignored: Vec<(String, String)>,
+}
+
+/// Translates the arguments after `serve`: a configuration file as the first, Redis settings as flags, and a switch that
+/// is followed by `yes` or `no`.
+///
+/// # Errors
+/// [`Error::Setting`] if a setting cannot be honoured.
+pub fn translate(arguments: impl Iterator<Item = OsString>, command: &Command) -> Result<Translated, Error> {
+    let (mut arguments, mut translated) = (arguments.peekable(), Translated::default());
+    if let Some(file) = arguments.next_if(|first| !first.as_encoded_bytes().starts_with(b"-")) {
+        translated.flags.extend(["--config".into(), file]);
+    }
+    while let Some(argument) = arguments.next() {
+        let Some(flag) = argument.to_str().and_then(|flag| flag.strip_prefix("--")) else {
+            translated.flags.push(argument);
+            continue;
+        };
+        let (name, attached) = flag.split_once('=').map_or((flag, None), |(name, value)| (name, Some(value)));
+        let own =
+            command.get_arguments().find(|it| it.get_long() == Some(name) || (name == "dir" && it.get_id() == "data"));
+        let takes_several = name == "bind" || (own.is_none() && meaning(name, "").is_some());
+        let mut values: Vec<String> = attached.map(str::to_owned).into_iter().collect();
+        let is_value = |next: &OsString| match next.to_str() {
+            Some(next) if takes_several => !next.starts_with("--"),
+            Some(next) => own.is_some_and(|it| it.is_require_equals_set()) && boolean(next).is_some(),
+            None => false,
+        };
+        while attached.is_none()
+            && (takes_several || values.is_empty())
+            && let Some(value) = arguments.next_if(is_value)
+        {
+            values.push(value.to_string_lossy().into_owned());
+        }
+        let value = values.join(" ");
+        match meaning(name, &value).filter(|_| own.is_none()) {
+            Some(Meaning::Flag(name, value)) => translated.flags.push(format!("--{name}={value}").into()),
+            Some(Meaning::Ignored) => translated.ignored.push((name.to_owned(), value)),
+            Some(Meaning::Refused(why)) => return Err(Error::Setting(format!("--{name}"), refusal(name, why))),
+            None if values.is_empty() => translated.flags.push(argument),
+            None => translated.flags.push(format!("--{name}={value}").into()),
+        }
+    }
+    if without_client_certificates(&translated.ignored) {
+        translated.flags.retain(|flag| !flag.as_encoded_bytes().starts_with(b"--tls-ca="));
+    }
+    Ok(translated)
+}

@@ -1,0 +1,250 @@
+//! Reads the RDB format of Redis 6 to 8 and of Valkey: snapshots, and the payloads of `DUMP`.
+//!
+//! The published parsers skip streams, do not know Valkey's format, or trust their input, which here may come from any
+//! client.
+
+mod input;
+mod packed;
+mod stream;
+
+use std::io::Read;
+
+use replica::ByteString;
+
+use crate::keyspace::dump::{Contents, Dump};
+use crate::keyspace::rdb::input::{CHECKSUM, Input};
+use crate::request::arguments::parse_float;
+use crate::resp::Reply;
+
+/// The versions of Redis up to 8.8, and the first of Valkey's own. Type 22 differs between them.
+const REDIS_VERSIONS: std::ops::RangeInclusive<u16> = 1..=14;
+const VALKEY_VERSION: u16 = 80;
+
+/// The reason why RDB data cannot be read.
+#[derive(Debug)]
+pub(crate) enum Unreadable {
+    Io(std::io::Error),
+    Damaged(&'static str),
+    /// It is of a later release.
+    Unknown(String),
+    /// A value takes more than this many bytes.
+    TooLarge(u64),
+}
+
+impl std::fmt::Display for Unreadable {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match self {
+            Self::Io(why) => why.fmt(f),
+            Self::Damaged(why) => write!(f, "the RDB data is damaged: {why}"),
+            Self::Unknown(what) => write!(f, "the RDB data has {what}, which Dotted does not know"),
+            Self::TooLarge(limit) => write!(f, "a value takes more than {limit} bytes"),
+        }
+    }
+}
+
+type Parsed<T> = Result<T, Unreadable>;
+
+/// A part of a snapshot.
+pub(crate) enum Item {
+    /// The keys that follow are in this database.
+    Database(u64),
+    /// A key; without contents if it is of a module's type.
+    Key(Vec<u8>, Option<Dump>),
+    /// The source of a function library.
+    Library(Vec<u8>),
+}
+
+/// A snapshot that is being read.
+pub(crate) struct Snapshot<R> {
+    input: Input<R>,
+    version: u16,
+}
+
+impl<R: Read> Snapshot<R> {
+    /// Reads the header.
+    pub(crate) fn open(reader: R) -> Parsed<Self> {
+        let mut input = Input::new(reader, u64::MAX);
+        let header: [u8; 9] = input.array()?;
+        let digits = header.strip_prefix(b"REDIS").or_else(|| header.strip_prefix(b"VALKEY"));
+        let version = digits.and_then(|digits| std::str::from_utf8(digits).ok()?.parse().ok());
+        let version = version.ok_or(Unreadable::Damaged("it does not start with REDIS or VALKEY"))?;
+        is_known(version).then_some(Self { input, version }).ok_or(Unreadable::Unknown(format!("version {version}")))
+    }
+
+    /// Returns the next item. At the end it verifies the checksum, and has read nothing beyond it.
+    pub(crate) fn next(&mut self) -> Parsed<Option<Item>> {
+        let (input, mut deadline_ms) = (&mut self.input, None);
+        loop {
+            match input.byte()? {
+                0xff if self.version < 5 => return Ok(None),
+                0xff => {
+                    // A server with `rdbchecksum no` writes 0.
+                    let is_sound = [input.checksum(), 0].contains(&input.fixed()?);
+                    return is_sound.then_some(None).ok_or(Unreadable::Damaged("its checksum is wrong"));
+                }
+                0xfe => return Ok(Some(Item::Database(input.length()?))),
+                0xfd => deadline_ms = Some(u64::from(u32::from_le_bytes(input.array()?)) * 1_000),
+                0xfc => deadline_ms = Some(input.fixed()?),
+                // Table sizes, a field that describes the server, and a key's frequency and idle time.
+                0xfb => input.skip_lengths(2)?,
+                0xfa => drop((input.string()?, input.string()?)),
+                0xf9 => drop(input.byte()?),
+                0xf8 => input.skip_lengths(1)?,
+                // Data that a module keeps beside the keys.
+                0xf7 => skip_module(input)?,
+                0xf5 => return Ok(Some(Item::Library(input.string()?))),
+                // The sizes of a slot.
+                0xf4 => input.skip_lengths(3)?,
+                code @ 0xf0.. => return Err(Unreadable::Unknown(format!("the opcode {code}"))),
+                kind => {
+                    let (key, contents) = (input.string()?, contents(kind, self.version, input)?);
+                    return Ok(Some(Item::Key(key, contents.map(|contents| Dump { contents, deadline_ms }))));
+                }
+            }
+        }
+    }
+}
+
+fn is_known(version: u16) -> bool {
+    REDIS_VERSIONS.contains(&version) || version == VALKEY_VERSION
+}
+
+/// Decodes the output of Redis' `DUMP`, which may take up to `limit_bytes`.
+///
+/// # Errors
+/// The reply of `RESTORE`.
+pub(crate) fn payload(bytes: &[u8], limit_bytes: u64) -> Result<Dump, Reply> {
+    let checked = bytes.split_last_chunk().filter(|(rest, sum)| CHECKSUM.checksum(rest) == u64::from_le_bytes(**sum));
+    let parts = checked
+        .and_then(|(rest, _)| rest.split_last_chunk())
+        .map(|(body, version)| (body, u16::from_le_bytes(*version)));
+    let Some(([kind, body @ ..], version)) = parts.filter(|(_, version)| is_known(*version)) else {
+        return Err(Reply::error("ERR DUMP payload version or checksum are wrong"));
+    };
+    match contents(*kind, version, &mut Input::new(body, limit_bytes)) {
+        Ok(Some(contents)) => Ok(Dump { contents, deadline_ms: None }),
+        Ok(None) => Err(Reply::error("ERR the payload is of a module's type, and Dotted has no modules")),
+        Err(Unreadable::Damaged(_) | Unreadable::Io(_)) => Err(Reply::error("ERR Bad data format")),
+        Err(why) => Err(Reply::error(format!("ERR {why}"))),
+    }
+}
+
+/// Reads a value of a type. Skips one of a module.
+fn contents<R: Read>(kind: u8, version: u16, input: &mut Input<R>) -> Parsed<Option<Contents>> {
+    let string = |input: &mut Input<R>| input.string().map(ByteString);
+    let scored = |items| {
+        groups(items)?.into_iter().map(|[member, score]| Ok((member, score_in(&score.0)?))).collect::<Parsed<_>>()
+    };
+    let fields = |items| Ok(groups(items)?.into_iter().map(|[field, value]| (field, value)).collect());
+    Ok(Some(match kind {
+        0 => Contents::String(string(input)?),
+        1 => Contents::List(input.repeated(string)?),
+        2 => Contents::Set(input.repeated(string)?),
+        3 => Contents::Sorted(input.repeated(|input| Ok((string(input)?, text_score(input)?)))?),
+        4 => Contents::Hash(input.repeated(|input| Ok((string(input)?, string(input)?)))?),
+        5 => Contents::Sorted(input.repeated(|input| Ok((string(input)?, f64::from_bits(input.fixed()?))))?),
+        7 => return skip_module(input).map(|()| None),
+        10 => Contents::List(packed::ziplist(input)?),
+        11 => Contents::Set(packed::intset(input)?),
+        12 => Contents::Sorted(scored(packed::ziplist(input)?)?),
+        13 => Contents::Hash(fields(packed::ziplist(input)?)?),
+        14 => Contents::List(input.repeated(packed::ziplist)?.into_iter().flatten().collect()),
+        16 => Contents::Hash(fields(packed::listpack(input)?)?),
+        17 => Contents::Sorted(scored(packed::listpack(input)?)?),
+        18 => {
+            // A node is one long element, or a listpack.
+            let node = |input: &mut Input<R>| {
+                if input.length()? == 1 { Ok(vec![string(input)?]) } else { packed::listpack(input) }
+            };
+            Contents::List(input.repeated(node)?.into_iter().flatten().collect())
+        }
+        20 => Contents::Set(packed::listpack(input)?),
+        15 | 19 | 21 | 26 | 27 => stream::read(kind, input)?,
+        22 if version == VALKEY_VERSION => Contents::hash(input.repeated(|input| {
+            Ok((string(input)?, string(input)?, Some(input.fixed()?).filter(|at_ms| *at_ms != u64::MAX)))
+        })?),
+        24 => {
+            // Each expiry time is 0 for none, or one more than its distance from the earliest.
+            let earliest_ms = input.fixed()?;
+            Contents::hash(input.repeated(|input| {
+                let at_ms = input.length()?.checked_sub(1).map(|distance| earliest_ms.saturating_add(distance));
+                Ok((string(input)?, string(input)?, at_ms))
+            })?)
+        }
+        25 => {
+            input.fixed()?;
+            let field = |[field, value, at_ms]: [ByteString; 3]| {
+                Ok((field, value, u64::try_from(packed::integer(&at_ms)?).ok().filter(|ms| *ms > 0)))
+            };
+            Contents::hash(groups(packed::listpack(input)?)?.into_iter().map(field).collect::<Parsed<_>>()?)
+        }
+        _ => return Err(Unreadable::Unknown(format!("a value of type {kind}"))),
+    }))
+}
+
+/// Splits items into groups of equal size.
+fn groups<const N: usize>(items: Vec<ByteString>) -> Parsed<Vec<[ByteString; N]>> {
+    if !items.len().is_multiple_of(N) {
+        return Err(Unreadable::Damaged("a field or member lacks its value"));
+    }
+    let (count, mut items) = (items.len() / N, items.into_iter());
+    Ok((0..count).map(|_| std::array::from_fn(|_| items.next().unwrap_or_default())).collect())
+}
+
+fn score_in(text: &[u8]) -> Parsed<f64> {
+    parse_float(text).ok_or(Unreadable::Damaged("a score is not a number"))
+}
+
+fn text_score(input: &mut Input<impl Read>) -> Parsed<f64> {
+    match input.byte()? {
+        255 => Ok(f64::NEG_INFINITY),
+        254 => Ok(f64::INFINITY),
+        length => score_in(&input.bytes(length.into())?),
+    }
+}
+
+/// Skips a module's id and its tagged values.
+fn skip_module(input: &mut Input<impl Read>) -> Parsed<()> {
+    input.length()?;
+    loop {
+        match input.length()? {
+            0 => return Ok(()),
+            1 | 2 => input.skip_lengths(1)?,
+            3 => drop(input.bytes(4)?),
+            4 => drop(input.bytes(8)?),
+            5 => drop(input.string()?),
+            _ => return Err(Unreadable::Damaged("a module's value has an unknown tag")),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn sealed(body: &[u8]) -> Vec<u8> {
+        let bytes = [body, &[11, 0]].concat();
+        [&bytes[..], &CHECKSUM.checksum(&bytes).to_le_bytes()].concat()
+    }
+
+    #[test]
+    fn a_payload_cannot_claim_more_memory_than_the_limit() {
+        // A compressed string that announces 4 GB, and a list that announces 2^63 elements.
+        let string = payload(&sealed(&[0, 0xc3, 2, 0x80, 0xff, 0xff, 0xff, 0xff, 0, b'x']), 1 << 20);
+        assert_eq!(string, Err(Reply::error("ERR a value takes more than 1048576 bytes")));
+        let list = payload(&sealed(&[1, 0x81, 0x80, 0, 0, 0, 0, 0, 0, 0, 1, b'x']), 1 << 20);
+        assert_eq!(list, Err(Reply::error("ERR Bad data format")));
+    }
+
+    #[test]
+    fn random_payloads_of_every_type_are_refused_or_read() {
+        let (mut chance, mut read) = (fastrand::Rng::with_seed(7), 0);
+        for _ in 0..200_000 {
+            let byte = |chance: &mut fastrand::Rng| if chance.bool() { chance.u8(..20) } else { chance.u8(..) };
+            let body: Vec<u8> =
+                [chance.u8(..30)].into_iter().chain((0..chance.usize(..60)).map(|_| byte(&mut chance))).collect();
+            read += usize::from(payload(&sealed(&body), 1 << 16).is_ok());
+        }
+        assert!(read > 1_000, "only {read} payloads were valid");
+    }
+}

@@ -1,0 +1,125 @@
+//! Streams in the RDB format, with their consumer groups.
+
+use std::collections::BTreeMap;
+use std::io::Read;
+
+use replica::ByteString;
+
+use crate::keyspace::dump::Contents;
+use crate::keyspace::rdb::input::Input;
+use crate::keyspace::rdb::{Parsed, Unreadable, packed};
+use crate::keyspace::stream::group::{Activity, Delivery, Notes, beside_entries};
+use crate::keyspace::stream::progress::Marks;
+use crate::keyspace::stream::state::{self, State};
+use crate::keyspace::stream::{EntryId, pack};
+
+const INVALID: Unreadable = Unreadable::Damaged("a stream is invalid");
+
+/// The types from which a stream has counters, the times of deliveries to consumers, idempotent producers, and pending
+/// entries without a consumer.
+const COUNTERS: u8 = 19;
+const ACTIVE_TIMES: u8 = 21;
+const PRODUCERS: u8 = 26;
+const RELEASED: u8 = 27;
+
+/// The flags of an entry.
+const DELETED: i64 = 1;
+const SAME_FIELDS: i64 = 2;
+
+fn id(input: &mut Input<impl Read>) -> Parsed<EntryId> {
+    Ok(EntryId { ms: input.length()?, seq: input.length()? })
+}
+
+fn raw_id(input: &mut Input<impl Read>) -> Parsed<EntryId> {
+    EntryId::from_name(&input.array::<16>()?).ok_or(INVALID)
+}
+
+pub(super) fn read<R: Read>(kind: u8, input: &mut Input<R>) -> Parsed<Contents> {
+    let entries: BTreeMap<EntryId, ByteString> = input.repeated(node)?.into_iter().flatten().collect();
+    let (length, mut state) = (input.length()?, State { last: id(input)?, ..State::NONE });
+    if kind >= COUNTERS {
+        id(input)?;
+        state.max_deleted = id(input)?;
+        state.removed = input.length()?.saturating_sub(length);
+    }
+    let top = entries.last_key_value().map(|(id, _)| *id);
+    if length != entries.len() as u64 || top > Some(state.last) || entries.contains_key(&EntryId::MIN) {
+        return Err(INVALID);
+    }
+    let mut notes = Notes::default();
+    if !input.repeated(|input| group(kind, input, &mut notes))?.is_empty() {
+        notes.has_groups();
+    }
+    if kind >= PRODUCERS {
+        input.skip_lengths(2)?;
+        input.repeated(|input| {
+            input.string().and_then(|_| input.repeated(|input| input.string().and_then(|_| id(input))))
+        })?;
+        input.skip_lengths(2)?;
+    }
+    let says_more = top.is_none_or(|last| state != State { last, ..State::NONE });
+    let entries = entries.into_iter().map(|(id, fields)| (id.name(), fields));
+    let notes = notes.into_cells().into_iter().map(|(name, value)| (beside_entries(&name.0), value));
+    Ok(Contents::Stream(entries.chain(says_more.then(|| (state::NAME.into(), state.encode()))).chain(notes).collect()))
+}
+
+/// Reads the entries of one node. Their ids are relative to the node's, and most share its field names.
+fn node(input: &mut Input<impl Read>) -> Parsed<Vec<(EntryId, ByteString)>> {
+    let base = EntryId::from_name(&input.string()?).ok_or(INVALID)?;
+    let items = packed::listpack(input)?;
+    let rest = &mut &items[..];
+    let number = |rest: &mut &[ByteString]| packed::integer(rest.split_off_first().ok_or(INVALID)?);
+    let size = |number: i64| usize::try_from(number).map_err(|_| INVALID);
+    // The numbers of live and deleted entries, the shared names, and a 0.
+    let (_, _, count) = (number(rest)?, number(rest)?, size(number(rest)?)?);
+    let (names, _) = (rest.split_off(..count).ok_or(INVALID)?, number(rest)?);
+    let mut entries = Vec::new();
+    while !rest.is_empty() {
+        let flags = number(rest)?;
+        let id = EntryId {
+            ms: base.ms.wrapping_add_signed(number(rest)?),
+            seq: base.seq.wrapping_add_signed(number(rest)?),
+        };
+        let fields: Vec<ByteString> = if flags & SAME_FIELDS > 0 {
+            let values = rest.split_off(..names.len()).ok_or(INVALID)?;
+            input.charge(names.iter().map(|name| name.0.len() as u64).sum())?;
+            names.iter().zip(values).flat_map(|(name, value)| [name.clone(), value.clone()]).collect()
+        } else {
+            let count = size(number(rest)?)?.saturating_mul(2);
+            rest.split_off(..count).ok_or(INVALID)?.to_vec()
+        };
+        number(rest)?;
+        entries.extend((flags & DELETED == 0).then(|| (id, pack(&fields).into())));
+    }
+    Ok(entries)
+}
+
+fn group<R: Read>(kind: u8, input: &mut Input<R>, notes: &mut Notes) -> Parsed<()> {
+    let (name, last) = (input.string()?, id(input)?);
+    let read = if kind >= COUNTERS { Some(input.length()?).filter(|read| *read != u64::MAX) } else { None };
+    notes.marks(&name, Marks::foreign(last, read));
+    // An entry that no consumer holds goes to one with an empty name.
+    let delivery = |input: &mut Input<R>| {
+        input.charge(name.len() as u64)?;
+        Ok((
+            raw_id(input)?,
+            Delivery { at_ms: input.fixed()?, times: input.length()?, consumer: ByteString::default() },
+        ))
+    };
+    let mut pending: BTreeMap<EntryId, Delivery> = input.repeated(delivery)?.into_iter().collect();
+    input.repeated(|input| {
+        let (consumer, seen_ms) = (input.string()?, input.fixed()?);
+        let active_ms = Some(if kind >= ACTIVE_TIMES { input.fixed()? } else { seen_ms }).filter(|ms| *ms != u64::MAX);
+        notes.activity(&name, &consumer, Activity { seen_ms, active_ms });
+        input.charge(name.len() as u64)?;
+        input.repeated(|input| {
+            pending.get_mut(&raw_id(input)?).ok_or(INVALID)?.consumer = consumer.clone().into();
+            input.charge(consumer.len() as u64)
+        })
+    })?;
+    if kind >= RELEASED {
+        input.repeated(raw_id)?;
+    }
+    pending.iter().for_each(|(id, delivery)| notes.delivery(&name, *id, delivery));
+    Ok(())
+}

@@ -1,0 +1,103 @@
+//! The state of a stream besides its entries: its last id and its counters.
+//!
+//! It is one more cell of the entries' kind, whose name sorts after every id. So a stream without entries is still a key,
+//! with a type and a TTL. The cell is written only when it says more than the entries do: after a removal, `MKSTREAM` or
+//! `XSETID`. Of concurrent states, the greatest value of each field counts.
+
+use crdt::reading;
+use replica::{ByteString, CellKind, CellState, Failure, Found, Keys, Read, Write};
+use serde::{Deserialize, Serialize};
+
+use crate::keyspace::stream::EntryId;
+
+/// The name of the state's cell.
+pub(crate) const NAME: &[u8] = &[0xff; 17];
+
+/// The contents of the state's cell.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct State {
+    /// The last id, unless an entry has a greater one.
+    pub(crate) last: EntryId,
+    /// The number of entries that were added and are gone.
+    pub(crate) removed: u64,
+    /// The greatest id that `XDEL` has removed.
+    pub(crate) max_deleted: EntryId,
+}
+
+impl State {
+    /// The state of a stream without the cell.
+    pub(crate) const NONE: Self = Self { last: EntryId::MIN, removed: 0, max_deleted: EntryId::MIN };
+
+    pub(crate) fn decode(value: &[u8]) -> Option<Self> {
+        postcard::from_bytes(value).ok()
+    }
+
+    pub(crate) fn encode(self) -> ByteString {
+        // Writing into memory does not fail for such types.
+        postcard::to_allocvec(&self).unwrap_or_default().into()
+    }
+
+    /// Merges the siblings of the cell.
+    pub(crate) fn of(cell: &CellState) -> Self {
+        let siblings = reading::siblings(&cell.live);
+        siblings.iter().filter_map(|sibling| Self::decode(&sibling.value)).fold(Self::NONE, |one, other| Self {
+            last: one.last.max(other.last),
+            removed: one.removed.max(other.removed),
+            max_deleted: one.max_deleted.max(other.max_deleted),
+        })
+    }
+
+    pub(crate) fn write(self, key: &[u8], keys: &mut Keys<'_, '_>) -> Result<(), Failure> {
+        keys.write(key, &Write::Put(CellKind::Entry, vec![(NAME.into(), self.encode())])).map(drop)
+    }
+}
+
+/// Returns the read of a stream's last entry and its state.
+pub(crate) fn last_cells() -> Read {
+    Read::Before { kind: CellKind::Entry, name: None, count: 2 }
+}
+
+/// A stream as a whole.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Stream {
+    pub(crate) exists: bool,
+    pub(crate) length: u64,
+    /// The id of its last entry.
+    pub(crate) top: Option<EntryId>,
+    /// Its state, whose last id is at least that.
+    pub(crate) state: State,
+}
+
+impl Stream {
+    /// Takes the result of a read that ends with the stream's last cell, such as [`last_cells`].
+    pub(crate) fn of(found: &Found) -> Self {
+        let cell = found.of(CellKind::Entry).find(|(name, _)| *name == NAME).map(|(_, cell)| cell);
+        let top = found.of(CellKind::Entry).filter_map(|(name, _)| EntryId::from_name(name)).last();
+        let state = cell.map_or(State::NONE, State::of);
+        Self {
+            exists: found.kind.is_some(),
+            length: found.counts.of(CellKind::Entry).saturating_sub(cell.is_some().into()),
+            top,
+            state: State { last: top.map_or(state.last, |top| top.max(state.last)), ..state },
+        }
+    }
+
+    /// Returns the number of entries that were ever added.
+    pub(crate) fn added(&self) -> u64 {
+        self.length.saturating_add(self.state.removed)
+    }
+
+    /// Returns whether `XDEL` has left a gap at or after this id, given the id of the first entry.
+    pub(crate) fn has_gap_from(&self, id: EntryId, first: EntryId) -> bool {
+        self.length > 0 && self.state.max_deleted >= id.max(first)
+    }
+
+    /// Returns how many entries were added up to an id, if that follows from the counters.
+    pub(crate) fn added_up_to(&self, id: EntryId, first: EntryId) -> Option<u64> {
+        let State { last, removed, max_deleted } = self.state;
+        if self.added() == 0 || id == last || (self.length == 0 && id < last) {
+            return Some(self.added());
+        }
+        (id <= first && id < last && max_deleted < first).then(|| removed + u64::from(id == first))
+    }
+}

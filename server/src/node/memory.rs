@@ -1,0 +1,230 @@
+//! The size of a node's keys, its limits (`maxmemory`, `maxdisk`), and how recently and often keys were used.
+
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64};
+use std::sync::{PoisonError, RwLock};
+
+use replica::Usage;
+use tokio::sync::Notify;
+
+use crate::config::EvictionPolicy;
+use crate::node::Node;
+use crate::resp::Reply;
+
+/// The memory of a node's partitions without any key.
+const EMPTY_BYTES: u64 = 1 << 20;
+/// The memory of a record besides its bytes: its share of the ordered map, and two allocations.
+const RECORD_BYTES: u64 = 96;
+/// Eviction goes on to one part in this many below the limit, so that not every write waits for it.
+const SLACK_PART: u64 = 64;
+
+/// The table of key use has one counter for this many bytes of the limit, within these bounds.
+const BYTES_PER_COUNTER: u64 = 64;
+const COUNTERS: std::ops::RangeInclusive<u64> = 1 << 16..=1 << 26;
+/// The resolution of access times.
+const TICK_MS: u64 = 10;
+/// The frequency counter of a new key, and how much less likely each further step is, as in Redis.
+const NEW_FREQUENCY: u32 = 5;
+const FREQUENCY_FACTOR: u32 = 10;
+
+/// The size of one worker's keys. It has a cache line of its own.
+#[derive(Debug, Default)]
+#[repr(align(64))]
+struct Share {
+    bytes: AtomicU64,
+    records: AtomicU64,
+    keys: AtomicU64,
+}
+
+/// The shared state of a node's memory limit.
+#[derive(Debug)]
+pub(crate) struct Memory {
+    shares: Box<[Share]>,
+    /// Whether the last round of eviction found nothing to evict.
+    pub(crate) is_stuck: AtomicBool,
+    /// Notified when a limit may be exceeded, and when eviction has made room or given up.
+    pub(crate) is_needed: Notify,
+    pub(crate) has_room: Notify,
+    uses: RwLock<Uses>,
+}
+
+/// An estimate of when, or how often, each key was used. A key has two counters, which it may share with other keys,
+/// and the colder one counts. A key can therefore look hotter than it is, but not colder.
+#[derive(Debug, Default)]
+struct Uses {
+    /// A time in ticks; or, by frequency, a time in minutes above eight bits of a logarithmic count.
+    counters: Box<[AtomicU32]>,
+    is_by_frequency: bool,
+}
+
+impl Uses {
+    fn of(&self, key: &[u8]) -> impl Iterator<Item = &AtomicU32> {
+        let hash = xxhash_rust::xxh3::xxh3_64(key);
+        [hash as usize, (hash >> 32) as usize]
+            .into_iter()
+            .filter_map(|at| self.counters.get(at & self.counters.len().wrapping_sub(1)))
+    }
+
+    /// Returns a frequency counter, less one for each minute without use.
+    fn frequency(counter: u32, now_ms: u64) -> u32 {
+        (counter & 0xff).saturating_sub(((now_ms / 60_000) as u32).wrapping_sub(counter >> 8) & 0xff_ffff)
+    }
+
+    fn touch(&self, key: &[u8], now_ms: u64) {
+        if !self.is_by_frequency {
+            return self.of(key).for_each(|counter| counter.store((now_ms / TICK_MS) as u32, Relaxed));
+        }
+        let least = self.of(key).map(|counter| Self::frequency(counter.load(Relaxed), now_ms)).min().unwrap_or(0);
+        let steps = least.checked_sub(NEW_FREQUENCY).map(|above| fastrand::u32(..=above * FREQUENCY_FACTOR) == 0);
+        let count = steps.map_or(NEW_FREQUENCY, |steps| (least + u32::from(steps)).min(0xff));
+        for counter in self.of(key).filter(|counter| Self::frequency(counter.load(Relaxed), now_ms) <= count) {
+            counter.store(((now_ms / 60_000) as u32) << 8 | count, Relaxed);
+        }
+    }
+}
+
+impl Memory {
+    pub(crate) fn new(workers: usize) -> Self {
+        let (shares, (is_stuck, is_needed, has_room, uses)) =
+            ((0..workers).map(|_| Share::default()), Default::default());
+        Self { shares: shares.collect(), is_stuck, is_needed, has_room, uses }
+    }
+
+    /// Records the size of a worker's keys.
+    pub(crate) fn note(&self, worker: usize, usage: Usage) {
+        self.shares[worker].bytes.store(usage.bytes, Relaxed);
+        self.shares[worker].records.store(usage.records, Relaxed);
+    }
+
+    /// Records the number of a worker's keys.
+    pub(crate) fn note_keys(&self, worker: usize, keys: u64) {
+        self.shares[worker].keys.store(keys, Relaxed);
+    }
+
+    /// Returns the number of keys, as of the last tick.
+    pub(crate) fn keys(&self) -> u64 {
+        self.shares.iter().map(|share| share.keys.load(Relaxed)).sum()
+    }
+
+    /// Returns the size of the keys' records, which `maxdisk` limits.
+    pub(crate) fn stored_bytes(&self) -> u64 {
+        self.shares.iter().map(|share| share.bytes.load(Relaxed)).sum()
+    }
+
+    /// Returns the memory that the keys take if all are in memory.
+    pub(crate) fn dataset_bytes(&self) -> u64 {
+        self.stored_bytes() + RECORD_BYTES * self.shares.iter().map(|share| share.records.load(Relaxed)).sum::<u64>()
+    }
+
+    /// Returns the figure that `maxmemory` limits.
+    pub(crate) fn used_bytes(&self) -> u64 {
+        EMPTY_BYTES + self.dataset_bytes()
+    }
+}
+
+impl Node {
+    /// Returns whether `maxmemory` or `maxdisk` is set.
+    #[inline]
+    pub(crate) fn has_data_limit(&self) -> bool {
+        self.config.max_memory.get() > 0 || self.config.max_disk.get() > 0
+    }
+
+    /// Returns the share of the keys that is beyond a limit, less one part in `slack` of it; 0 if none is.
+    fn excess(&self, slack: u64) -> f64 {
+        let beyond = |limit: u64, used: u64, of_keys: u64| match limit {
+            0 => 0.0,
+            _ => used.saturating_sub(limit - limit / slack) as f64 / of_keys.max(1) as f64,
+        };
+        let (memory, stored) = (&self.memory, self.memory.stored_bytes());
+        let of_memory = beyond(self.config.max_memory.get(), memory.used_bytes(), memory.dataset_bytes());
+        of_memory.max(beyond(self.config.max_disk.get(), stored, stored))
+    }
+
+    /// Returns whether the keys exceed a limit.
+    #[inline]
+    pub(crate) fn is_over_limit(&self) -> bool {
+        self.has_data_limit() && self.excess(u64::MAX) > 0.0
+    }
+
+    /// Returns the share of the keys that eviction still has to remove, once it has begun.
+    pub(crate) fn share_to_evict(&self) -> f64 {
+        self.excess(SLACK_PART)
+    }
+
+    fn can_evict(&self) -> bool {
+        self.config.eviction() != EvictionPolicy::Noeviction && !self.memory.is_stuck.load(Relaxed)
+    }
+
+    /// Returns whether commands that add data must wait for eviction.
+    #[inline]
+    pub(crate) fn awaits_eviction(&self) -> bool {
+        self.is_over_limit() && self.can_evict()
+    }
+
+    /// Waits until eviction has made room, or has given up.
+    pub(crate) async fn eviction(&self) {
+        loop {
+            let has_room = self.memory.has_room.notified();
+            if !self.awaits_eviction() {
+                return;
+            }
+            self.memory.is_needed.notify_one();
+            has_room.await;
+        }
+    }
+
+    /// Returns the error for commands that add data, if the keys exceed a limit and none can be evicted.
+    #[inline]
+    pub(crate) fn out_of_memory(&self) -> Option<Reply> {
+        (self.is_over_limit() && !self.can_evict()).then(|| {
+            Reply::error(match self.config.max_memory.get() {
+                limit @ 1.. if self.memory.used_bytes() > limit => {
+                    "OOM command not allowed when used memory > 'maxmemory'."
+                }
+                _ => "OOM command not allowed when used disk > 'maxdisk'.",
+            })
+        })
+    }
+
+    /// Returns whether the eviction policy needs to know when keys are used.
+    #[inline]
+    pub(crate) fn tracks_use(&self) -> bool {
+        let policy = self.config.eviction();
+        policy.is_lru() || policy.is_lfu()
+    }
+
+    /// Sizes the table of key use for the current settings. A table that changes its kind starts empty.
+    pub(crate) fn fit_use_table(&self) {
+        let limit = self.config.max_memory.get().max(self.config.max_disk.get());
+        let counters = (limit / BYTES_PER_COUNTER).clamp(*COUNTERS.start(), *COUNTERS.end()).next_power_of_two();
+        let (counters, is_by_frequency) =
+            (if self.tracks_use() { counters as usize } else { 0 }, self.config.eviction().is_lfu());
+        let uses = &mut *self.memory.uses.write().unwrap_or_else(PoisonError::into_inner);
+        if uses.is_by_frequency != is_by_frequency || counters == 0 {
+            *uses = Uses::default();
+        }
+        if counters > uses.counters.len() {
+            // A key's counters in the larger table are copies of those in the smaller one.
+            let old = uses.counters.iter().cycle().map(|counter| counter.load(Relaxed)).chain(std::iter::repeat(0));
+            *uses = Uses { counters: old.take(counters).map(AtomicU32::new).collect(), is_by_frequency };
+        }
+    }
+
+    /// Records that keys were used. Keys of the same name in different databases count as one.
+    pub(crate) fn touch<'k>(&self, keys: impl IntoIterator<Item = &'k [u8]>) {
+        let (uses, now_ms) = (self.memory.uses.read().unwrap_or_else(PoisonError::into_inner), self.now_ms());
+        keys.into_iter().for_each(|key| uses.touch(key, now_ms));
+    }
+
+    /// Returns the milliseconds since a key was used, or its frequency counter, as the policy has it.
+    pub(crate) fn use_of(&self, key: &[u8]) -> u64 {
+        let (uses, now_ms) = (self.memory.uses.read().unwrap_or_else(PoisonError::into_inner), self.now_ms());
+        let counters = uses.of(key).map(|counter| counter.load(Relaxed));
+        match uses.is_by_frequency {
+            true => counters.map(|counter| Uses::frequency(counter, now_ms)).min().unwrap_or(0).into(),
+            false => {
+                counters.map(|at| u64::from(((now_ms / TICK_MS) as u32).wrapping_sub(at))).max().unwrap_or(0) * TICK_MS
+            }
+        }
+    }
+}

@@ -1,0 +1,81 @@
+//! Evicts keys while a node is over `maxmemory` or `maxdisk`.
+//!
+//! A round samples the partitions that the node owns, and removes the best candidates from the node's own copy. So a node
+//! evicts only what frees its own memory, whichever nodes it can reach. Each removal replicates like a `DEL`.
+
+use std::sync::atomic::Ordering;
+
+use futures_util::future::join_all;
+use replica::PartitionId;
+use tokio::sync::oneshot;
+
+use crate::command::eviction;
+use crate::config::EvictionPolicy;
+use crate::node::Node;
+use crate::node::mailbox::{ToWorker, worker_of};
+
+/// The most keys that a round evicts, and how many it samples for each.
+const ROUND_KEYS: usize = 512;
+const SAMPLES_PER_KEY: usize = 8;
+/// The least size of a sample, and of the part of it that one partition is asked for.
+const LEAST_SAMPLES: usize = 64;
+const PARTITION_SAMPLES: usize = 16;
+/// The number of partitions that are asked at once.
+const PARTITIONS_AT_ONCE: usize = 32;
+
+/// Evicts until the node is below its limits, or nothing more can be evicted. Returns whether it is below them.
+pub(super) async fn make_room(node: &Node) -> bool {
+    let mut has_evicted = true;
+    while has_evicted && node.share_to_evict() > 0.0 && node.config.eviction() != EvictionPolicy::Noeviction {
+        has_evicted = round(node).await;
+        node.memory.is_stuck.store(!has_evicted && node.is_over_limit(), Ordering::Relaxed);
+        node.memory.has_room.notify_waiters();
+    }
+    !node.is_over_limit()
+}
+
+/// Evicts some keys. Returns whether it did, or there was no need any more.
+async fn round(node: &Node) -> bool {
+    let wanted = ((node.share_to_evict() * node.memory.keys() as f64).ceil() as usize).clamp(1, ROUND_KEYS);
+    let (view, samples) = (node.view(), LEAST_SAMPLES.max(wanted * SAMPLES_PER_KEY));
+    let is_owned = |partition: &PartitionId| view.replicas(*partition).serving.contains(&node.id);
+    let mut partitions: Vec<_> = PartitionId::all().take(node.slots.partitions().into()).filter(is_owned).collect();
+    fastrand::shuffle(&mut partitions);
+    let count = PARTITION_SAMPLES.max(samples / partitions.len().max(1)) as u32;
+    let mut pool = Vec::new();
+    let mut batches = partitions.chunks(PARTITIONS_AT_ONCE).peekable();
+    while let Some(partitions) = batches.next() {
+        let asked = partitions.iter().map(|it| node.ask(eviction::ask(*it, count, node.config.eviction())));
+        for (partition, answer) in partitions.iter().zip(join_all(asked).await) {
+            pool.extend(eviction::candidates_in(&answer).into_iter().map(|(rank, key)| (rank, *partition, key.0)));
+        }
+        if pool.len() < samples && batches.peek().is_some() {
+            continue;
+        }
+        pool.sort_unstable();
+        let at_once = wanted.min(pool.len().div_ceil(SAMPLES_PER_KEY));
+        // If the best candidates cannot be evicted, the next ones are tried.
+        while !pool.is_empty() {
+            let best = pool.split_off(pool.len().saturating_sub(at_once));
+            if evict(best.into_iter().rev().map(|(_, partition, key)| (partition, key)), node).await > 0 {
+                return true;
+            }
+            if node.share_to_evict() == 0.0 {
+                return true;
+            }
+        }
+    }
+    false
+}
+
+/// Has the workers evict these keys, and returns how many they removed.
+async fn evict(keys: impl Iterator<Item = (PartitionId, Vec<u8>)>, node: &Node) -> usize {
+    let mut by_worker = vec![Vec::new(); node.workers()];
+    keys.for_each(|key| by_worker[worker_of(key.0, node.workers())].push(key));
+    let asked = by_worker.into_iter().enumerate().filter(|(_, keys)| !keys.is_empty()).map(|(worker, keys)| {
+        let (done, evicted) = oneshot::channel();
+        node.tell(worker, ToWorker::Evict(keys, done));
+        evicted
+    });
+    join_all(asked).await.into_iter().flatten().sum()
+}

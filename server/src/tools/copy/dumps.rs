@@ -1,0 +1,104 @@
+//! Turns the contents of a key into the commands that recreate it.
+
+use replica::ByteString;
+
+use crate::command::data::hyperloglog::is_redis_sketch;
+use crate::error::Error;
+use crate::keyspace::dump::{Contents, Dump, score_text};
+use crate::keyspace::stream::state::{self, State};
+use crate::keyspace::stream::{EntryId, group, unpack};
+use crate::tools::client::{Words, words};
+use crate::tools::copy::{Losses, PART_BYTES, Sink, shown};
+
+/// The most items that one command adds.
+const PAGE_ITEMS: usize = 1_000;
+
+pub(super) const SKETCH: &str = "HyperLogLogs copied exactly, but PFCOUNT and PFMERGE refuse to unite them with ones started on Dotted, which use another hash";
+
+/// Returns the command that sets the expiry time of a hash field.
+pub(super) fn expire_field(key: &[u8], field: &[u8], at_ms: &[u8]) -> Words {
+    words([&b"HPEXPIREAT"[..], key, at_ms, b"FIELDS", b"1", field])
+}
+
+/// Returns the commands that give a stream its state, after its entries. `top` is the id of the last of those.
+pub(super) fn stream_state(key: &[u8], state: State, length: u64, top: Option<EntryId>) -> Vec<Words> {
+    let last = top.map_or(state.last, |top| top.max(state.last));
+    if Some(last) == top && state.removed == 0 && state.max_deleted == EntryId::MIN {
+        return Vec::new();
+    }
+    let create = top.is_none().then(|| words([&b"XADD"[..], key, b"MAXLEN", b"0", b"0-1", b"", b""]));
+    let [last, added, deleted] =
+        [last.to_string(), length.saturating_add(state.removed).to_string(), state.max_deleted.to_string()];
+    let set = words([
+        &b"XSETID"[..],
+        key,
+        last.as_bytes(),
+        b"ENTRIESADDED",
+        added.as_bytes(),
+        b"MAXDELETEDID",
+        deleted.as_bytes(),
+    ]);
+    create.into_iter().chain([set]).collect()
+}
+
+fn paged<T>(command: &[u8], key: &[u8], items: &[T], add: impl Fn(&T, &mut Words)) -> Vec<Words> {
+    let page = |page: &[T]| {
+        let mut command = words([command, key]);
+        page.iter().for_each(|item| add(item, &mut command));
+        command
+    };
+    items.chunks(PAGE_ITEMS).map(page).collect()
+}
+
+fn stream(key: &[u8], cells: &[(ByteString, ByteString)]) -> Vec<Words> {
+    let (mut commands, mut top) = (Vec::new(), None);
+    for (ByteString(name), ByteString(value)) in cells {
+        if let Some(id) = EntryId::from_name(name) {
+            let fields = unpack(value).into_iter().flatten().map(|field| field.0);
+            commands.push(words([&b"XADD"[..], key, id.to_string().as_bytes()]).into_iter().chain(fields).collect());
+            top = Some(id);
+        } else if let Some(state) = State::decode(value).filter(|_| name == state::NAME) {
+            commands.extend(stream_state(key, state, commands.len() as u64, top));
+        } else if let Some(note) = group::note_beside_entries(name) {
+            commands.push(words([&b"DOT.IMPORT"[..], key, b"groups", note, value]));
+        }
+    }
+    commands
+}
+
+/// Writes a key of a Redis. A stream's cells must be in their order: entries, state, notes.
+pub(in crate::tools) fn put_dump(key: &[u8], dump: &Dump, to: &mut dyn Sink, losses: &mut Losses) -> Result<(), Error> {
+    let commands =
+        match &dump.contents {
+            Contents::String(ByteString(value)) => {
+                if is_redis_sketch(value) {
+                    losses.add(SKETCH, shown(key));
+                }
+                vec![words([&b"SET"[..], key, value])]
+            }
+            Contents::Set(all) => paged(b"SADD", key, all, |member, out| out.push(member.0.clone())),
+            Contents::List(all) => paged(b"RPUSH", key, all, |element, out| out.push(element.0.clone())),
+            Contents::Sorted(all) => {
+                paged(b"ZADD", key, all, |(member, score), out| out.extend([score_text(*score).0, member.0.clone()]))
+            }
+            Contents::Hash(all) => {
+                paged(b"HSET", key, all, |(field, value), out| out.extend([field.0.clone(), value.0.clone()]))
+            }
+            Contents::ExpiringHash(all) => {
+                let mut commands =
+                    paged(b"HSET", key, all, |(field, value, _), out| out.extend([field.0.clone(), value.0.clone()]));
+                commands.extend(all.iter().filter_map(|(field, _, at_ms)| {
+                    Some(expire_field(key, &field.0, (*at_ms)?.to_string().as_bytes()))
+                }));
+                commands
+            }
+            Contents::Stream(cells) => stream(key, cells),
+        };
+    let is_in_parts = commands.len() > 1 || commands.iter().flatten().map(Vec::len).sum::<usize>() > PART_BYTES;
+    if is_in_parts {
+        to.note_parts(key, true)?;
+    }
+    let expiry = dump.deadline_ms.map(|at_ms| words([&b"PEXPIREAT"[..], key, at_ms.to_string().as_bytes()]));
+    commands.into_iter().chain(expiry).try_for_each(|command| to.put(command))?;
+    if is_in_parts { to.note_parts(key, false) } else { Ok(()) }
+}

@@ -1,0 +1,139 @@
+//! `dotted import --follow`: acts as a replica of a running Redis. It copies the snapshot, and then follows the writes.
+
+mod feed;
+mod mirror;
+
+use std::io::{BufRead, BufReader, Read, Write as _};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::{Duration, Instant};
+
+use crate::error::Error;
+use crate::os::signals::Signals;
+use crate::tools::client::{Address, Client, Words, words};
+use crate::tools::copy::{Outcome, Selection, ToServer, copy_snapshot};
+use crate::tools::follow::feed::{Feed, POLL};
+use crate::tools::follow::mirror::{Mirror, offset_in};
+
+/// The time without a write after which the source counts as stopped, and the interval between reports.
+const QUIET: Duration = Duration::from_secs(2);
+const REPORT: Duration = Duration::from_secs(1);
+/// The most commands that are taken before they are applied.
+const ROUND_COMMANDS: usize = 10_000;
+/// The length of the mark after a snapshot of unknown size.
+const MARK_BYTES: usize = 40;
+
+/// Reads a line that is not empty. Redis sends empty ones while it prepares the snapshot.
+fn line(stream: &mut impl BufRead) -> std::io::Result<String> {
+    let mut line = String::new();
+    while line.trim().is_empty() {
+        stream.take(1_024).read_line(&mut line)?;
+    }
+    Ok(line.trim().to_owned())
+}
+
+/// Reads a command, and adds its length to the offset.
+fn command(stream: &mut impl BufRead, offset: &mut u64) -> std::io::Result<Words> {
+    let mut size = |stream: &mut _, mark: char| {
+        let line = line(stream)?;
+        let size: Option<u64> = line.strip_prefix(mark).and_then(|size| size.parse().ok());
+        let size = size.ok_or_else(|| std::io::Error::other("its replication stream is not RESP"))?;
+        *offset += line.len() as u64 + 2 + if mark == '$' { size + 2 } else { 0 };
+        Ok::<_, std::io::Error>(size)
+    };
+    let count = size(stream, '*')?;
+    let word = |_| {
+        let (length, mut word) = (size(stream, '$')?, Vec::new());
+        stream.take(length).read_to_end(&mut word)?;
+        stream.read_exact(&mut [0; 2]).map(|()| word)
+    };
+    (0..count).map(word).collect()
+}
+
+/// Returns a flag that SIGINT and SIGTERM set. A second signal ends the process.
+fn interrupted() -> Result<Arc<AtomicBool>, Error> {
+    let ((runtime, mut signals), flag) = (Signals::caught()?, Arc::<AtomicBool>::default());
+    let own = Arc::clone(&flag);
+    let wait = move || {
+        runtime.block_on(signals.next());
+        own.store(true, Ordering::Relaxed);
+        runtime.block_on(signals.next());
+        std::process::exit(1)
+    };
+    std::thread::Builder::new().spawn(wait).map_err(Error::Thread).map(|_| flag)
+}
+
+/// Copies and follows a Redis until the process is interrupted.
+///
+/// # Errors
+/// A server is lost or refuses a command, or the process is interrupted while the target is behind.
+pub(super) fn follow(address: &Address, selection: Selection<'_>, to: &mut ToServer) -> Result<Outcome, Error> {
+    let lost = |why| Error::Unreachable(address.to_string(), why);
+    let (mut mirror, mut replica) = (Mirror::new(Client::connect(address)?, selection), Client::connect(address)?);
+    let unfit = |why: String| {
+        Error::Setting(address.to_string(), format!("--follow needs a Redis that accepts replicas: {why}"))
+    };
+    replica
+        .call(&words([&b"REPLCONF"[..], b"capa", b"eof", b"capa", b"psync2"]))
+        .map_err(|why| unfit(why.to_string()))?;
+    // Valkey sends an older format, or nothing, to a replica that does not name its version. Redis refuses the option.
+    replica.refusal_of(words([&b"REPLCONF"[..], b"version", b"9.0.0"]))?;
+    let feed = Feed::start(replica.into_stream(&words([&b"PSYNC"[..], b"?", b"-1"]), POLL)?).map_err(lost)?;
+    let mut stream = BufReader::new(feed.clone());
+    let accepted = line(&mut stream).map_err(lost)?;
+    let offset = accepted.strip_prefix("+FULLRESYNC ").and_then(|rest| rest.split(' ').nth(1)?.parse().ok());
+    let mut offset: u64 = offset.ok_or_else(|| unfit(accepted.escape_debug().to_string()))?;
+    let has_mark = line(&mut stream).map_err(lost)?.starts_with("$EOF:");
+    let mut keys = Vec::new();
+    mirror.outcome =
+        copy_snapshot((&address.to_string(), &mut stream), selection, to, &mut |database, key, is_copied| {
+            keys.push((database, key, is_copied));
+        })?;
+    keys.into_iter().for_each(|(database, key, is_copied)| mirror.note(database, key, is_copied));
+    stream.read_exact(&mut [0; MARK_BYTES][..if has_mark { MARK_BYTES } else { 0 }]).map_err(lost)?;
+    let (stops, mut written, mut reported, mut said) =
+        (interrupted()?, Instant::now(), Instant::now() - REPORT, String::new());
+    loop {
+        // All that the source has written by now must be applied before the target counts as up to date.
+        let is_last = stops.load(Ordering::Relaxed);
+        let info =
+            (is_last || reported.elapsed() >= REPORT).then(|| mirror.from.call(&words([&b"INFO"[..], b"replication"])));
+        let source = info.transpose()?.and_then(|info| offset_in(&info));
+        std::thread::sleep(POLL);
+        for _ in 0..ROUND_COMMANDS {
+            if stream.buffer().is_empty() && feed.is_drained() {
+                break;
+            }
+            let command = command(&mut stream, &mut offset).map_err(lost)?;
+            if mirror.take(command, offset, to)? {
+                written = Instant::now();
+            }
+        }
+        mirror.apply(to)?;
+        feed.applied.store(offset, Ordering::Relaxed);
+        let Some(lag) = source.map(|source| source.saturating_sub(offset)) else { continue };
+        let state = match lag {
+            1.. => format!("lag: {lag} bytes"),
+            0 if written.elapsed() < QUIET => {
+                "lag: 0 bytes; stop the writers of the source before you switch".to_owned()
+            }
+            0 if to.has_refused() || !mirror.outcome.losses.is_empty() => {
+                "the source is idle, but not everything was copied exactly: press Ctrl-C for the list".to_owned()
+            }
+            0 => {
+                "safe to switch: the source is idle, and the target has all its writes; press Ctrl-C to end".to_owned()
+            }
+        };
+        if state != said {
+            // Standard output may be closed.
+            let _ = writeln!(std::io::stdout(), "{state}");
+        }
+        (said, reported) = (state, Instant::now());
+        if is_last {
+            if lag > 0 {
+                mirror.outcome.losses.add("writes not applied before the interrupt", format!("{lag} bytes"));
+            }
+            return Ok(mirror.outcome);
+        }
+    }
+}

@@ -1,0 +1,98 @@
+//! The replication stream of a Redis. A thread spools it to a temporary file, so that Redis need not buffer it while the
+//! target is slow.
+
+use std::fs::File;
+use std::io::{ErrorKind, Read};
+use std::os::unix::fs::FileExt as _;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+
+use crate::tools::client::{Stream, encode, words};
+
+/// The interval at which the stream is polled, and the one at which the offset is acknowledged.
+pub(super) const POLL: Duration = Duration::from_millis(20);
+const ACKNOWLEDGE: Duration = Duration::from_millis(250);
+
+struct Spool {
+    file: File,
+    read: u64,
+    written: u64,
+    /// Why the stream has ended.
+    ended: Option<std::io::Error>,
+}
+
+/// The reading end of the spool.
+#[derive(Clone)]
+pub(super) struct Feed {
+    spool: Arc<Mutex<Spool>>,
+    /// The replication offset up to which the target has all writes; 0 until it has the snapshot.
+    pub(super) applied: Arc<AtomicU64>,
+}
+
+impl Feed {
+    pub(super) fn start(mut stream: Box<dyn Stream>) -> std::io::Result<Self> {
+        let spool = Spool { file: tempfile::tempfile()?, read: 0, written: 0, ended: None };
+        let feed = Self { spool: Arc::new(Mutex::new(spool)), applied: Arc::default() };
+        let own = feed.clone();
+        std::thread::Builder::new().name("replication".to_owned()).spawn(move || {
+            let ended = own.receive(&mut *stream).err();
+            own.lock().ended = ended;
+        })?;
+        Ok(feed)
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Spool> {
+        self.spool.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Spools the stream while the feed has a reader.
+    fn receive(&self, stream: &mut dyn Stream) -> std::io::Result<()> {
+        let (mut chunk, mut acknowledged) = (vec![0; 64 * 1024], Instant::now());
+        while Arc::strong_count(&self.spool) > 1 {
+            match stream.read(&mut chunk) {
+                Ok(0) => return Err(std::io::Error::other("it has closed the replication stream")),
+                Ok(read) => {
+                    let spool = &mut *self.lock();
+                    spool.file.write_all_at(&chunk[..read], spool.written)?;
+                    spool.written += read as u64;
+                }
+                Err(why) if matches!(why.kind(), ErrorKind::WouldBlock | ErrorKind::Interrupted) => {}
+                Err(why) => return Err(why),
+            }
+            if acknowledged.elapsed() >= ACKNOWLEDGE {
+                let (offset, mut bytes) = (self.applied.load(Ordering::Relaxed).to_string(), Vec::new());
+                encode(&words([&b"REPLCONF"[..], b"ACK", offset.as_bytes()]), &mut bytes);
+                stream.write_all(&bytes)?;
+                acknowledged = Instant::now();
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns whether a read would have to wait.
+    pub(super) fn is_drained(&self) -> bool {
+        let spool = self.lock();
+        spool.read == spool.written && spool.ended.is_none()
+    }
+}
+
+impl Read for Feed {
+    fn read(&mut self, buffer: &mut [u8]) -> std::io::Result<usize> {
+        while self.is_drained() {
+            std::thread::sleep(POLL);
+        }
+        let spool = &mut *self.lock();
+        if spool.read == spool.written {
+            return Err(std::io::Error::other(spool.ended.as_ref().map(ToString::to_string).unwrap_or_default()));
+        }
+        let length = buffer.len().min((spool.written - spool.read) as usize);
+        let read = spool.file.read_at(&mut buffer[..length], spool.read)?;
+        spool.read += read as u64;
+        if spool.read == spool.written {
+            spool.file.set_len(0)?;
+            (spool.read, spool.written) = (0, 0);
+        }
+        Ok(read)
+    }
+}

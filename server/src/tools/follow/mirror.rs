@@ -1,0 +1,232 @@
+//! Applies the writes of a Redis to the target.
+//!
+//! A write marks its keys as stale, and a stale key is copied whole. That is right for any command, and whatever has
+//! expired meanwhile. Only a large key takes the commands that change a part of it as they are.
+
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
+
+use redis_protocol::resp2::types::OwnedFrame;
+use replica::ByteString;
+
+use crate::command::dispatch::keys_of;
+use crate::error::Error;
+use crate::keyspace::dump::Contents;
+use crate::keyspace::rdb;
+use crate::os::clock::wall_ms;
+use crate::request::arguments::Arguments;
+use crate::tools::client::{Client, Words, bytes, items, number, text, words};
+use crate::tools::copy::{Outcome, Selection, Sink, ToServer, put_dump, shown};
+
+/// The size of a dump from which a key is large.
+const LARGE_BYTES: usize = 16 * 1024;
+/// A key that expires within this time could expire on the target before a command reaches it.
+const EXPIRY_MARGIN_MS: u64 = 60_000;
+/// The number of stale keys that are read in one transaction.
+const PAGE_KEYS: usize = 64;
+/// The commands that change a part of one key, and not its TTL.
+const PARTIAL: &str = "APPEND SETRANGE SETBIT HSET HMSET HSETNX HDEL HINCRBY SADD SREM ZADD ZREM ZINCRBY ZPOPMIN ZPOPMAX \
+    ZREMRANGEBYSCORE ZREMRANGEBYRANK ZREMRANGEBYLEX LPUSH RPUSH LPOP RPOP LREM LSET LTRIM LINSERT XADD XDEL XTRIM XACK XCLAIM XGROUP";
+
+/// A large key that is not stale.
+struct Large {
+    /// The replication offset of its last copy, which has all earlier writes.
+    copied_at: u64,
+    expires_ms: u64,
+}
+
+/// The keys of one database.
+#[derive(Default)]
+struct Database {
+    /// Those that this import has written, and those that the target already had.
+    own: HashSet<Vec<u8>>,
+    foreign: HashSet<Vec<u8>>,
+    large: HashMap<Vec<u8>, Large>,
+    stale: BTreeSet<Vec<u8>>,
+    /// The commands on large keys that are yet to be sent, each with its key.
+    commands: Vec<(Vec<u8>, Words)>,
+}
+
+impl Database {
+    fn spoil(&mut self, key: &[u8]) {
+        self.large.remove(key);
+        self.stale.insert(key.to_vec());
+    }
+
+    fn flush(&mut self) {
+        self.large.clear();
+        self.stale.extend(self.own.iter().cloned());
+    }
+}
+
+pub(super) struct Mirror<'m> {
+    pub(super) from: Client,
+    selection: Selection<'m>,
+    databases: BTreeMap<u32, Database>,
+    /// The databases that are not copied.
+    left_out: BTreeSet<u32>,
+    /// The database of the stream's commands.
+    current: u32,
+    pub(super) outcome: Outcome,
+}
+
+/// Returns the replication offset in the reply to `INFO replication`.
+pub(super) fn offset_in(info: &OwnedFrame) -> Option<u64> {
+    text(info).lines().find_map(|line| line.strip_prefix("master_repl_offset:")?.parse().ok())
+}
+
+impl<'m> Mirror<'m> {
+    pub(super) fn new(from: Client, selection: Selection<'m>) -> Self {
+        Self {
+            from,
+            selection,
+            databases: BTreeMap::new(),
+            left_out: BTreeSet::new(),
+            current: 0,
+            outcome: Outcome::default(),
+        }
+    }
+
+    /// Records that a key was copied, or was skipped because the target already had it.
+    pub(super) fn note(&mut self, database: u32, key: Vec<u8>, is_copied: bool) {
+        let keys = self.databases.entry(database).or_default();
+        if !is_copied {
+            self.outcome.losses.add(
+                "keys that the target already had, and that are not followed (--replace overwrites them)",
+                shown(&key),
+            );
+        }
+        (if is_copied { &mut keys.own } else { &mut keys.foreign }).insert(key);
+    }
+
+    /// Takes a command of the stream that ends at this offset. Returns whether it is a write.
+    pub(super) fn take(&mut self, command: Words, offset: u64, to: &mut ToServer) -> Result<bool, Error> {
+        let list: Vec<ByteString> = command.iter().cloned().map(ByteString).collect();
+        let arguments = Arguments::kept(&list);
+        let (name, database_at) = (arguments.word(0), |at| arguments.text(at).parse::<u32>().ok());
+        match name.as_str() {
+            "" | "PING" | "REPLCONF" | "MULTI" | "EXEC" | "PUBLISH" | "SPUBLISH" | "SCRIPT" => return Ok(false),
+            "SELECT" => self.current = database_at(1).unwrap_or(0),
+            "FLUSHALL" => self.databases.values_mut().for_each(Database::flush),
+            "FLUSHDB" => self.databases.entry(self.current).or_default().flush(),
+            "SWAPDB" => {
+                return Err(self
+                    .from
+                    .refused(b"PSYNC", "SWAPDB, which cannot be followed: import again with --replace"));
+            }
+            "FUNCTION" if self.selection.matching.is_some() => {}
+            "FUNCTION" if arguments.is(1, "LOAD") || arguments.is(1, "DELETE") => match to.client()?.call(&command) {
+                Err(why @ Error::Answer { .. }) => {
+                    self.outcome.losses.add("changes to functions that were not applied", why.to_string())
+                }
+                answer => drop(answer?),
+            },
+            "FUNCTION" => self.outcome.losses.add("changes to functions that were not applied", arguments.word(1)),
+            _ => {
+                let keys = match keys_of(&arguments) {
+                    Some(keys) => words(keys),
+                    None => words(
+                        items(&self.from.call(&[words([&b"COMMAND"[..], b"GETKEYS"]), command.clone()].concat())?)
+                            .iter()
+                            .map(bytes),
+                    ),
+                };
+                let other = match name.as_str() {
+                    "MOVE" => database_at(2),
+                    "COPY" => {
+                        (3..arguments.len()).find(|at| arguments.is(*at, "DB")).and_then(|at| database_at(at + 1))
+                    }
+                    _ => None,
+                };
+                let is_partial = PARTIAL.split(' ').any(|it| it == name);
+                for database in [self.current].into_iter().chain(other) {
+                    let known = self.databases.entry(database).or_default();
+                    for key in keys.iter().filter(|key| self.selection.matches(key)) {
+                        match known.large.get(key) {
+                            Some(large) if offset <= large.copied_at => {}
+                            Some(large) if is_partial && large.expires_ms > wall_ms() + EXPIRY_MARGIN_MS => {
+                                known.commands.push((key.clone(), command.clone()));
+                            }
+                            _ => known.spoil(key),
+                        }
+                    }
+                }
+            }
+        }
+        Ok(true)
+    }
+
+    /// Brings the target up to date with the commands that were taken.
+    pub(super) fn apply(&mut self, to: &mut ToServer) -> Result<(), Error> {
+        let changed = self.databases.iter().filter(|(_, it)| !it.stale.is_empty() || !it.commands.is_empty());
+        for database in changed.map(|(database, _)| *database).collect::<Vec<_>>() {
+            let known = self.databases.entry(database).or_default();
+            if self.left_out.contains(&database) || !self.selection.enter(database, to, &mut self.outcome.losses)? {
+                self.left_out.insert(database);
+                known.stale.clear();
+                continue;
+            }
+            let (keys, commands): (Vec<_>, Vec<_>) = std::mem::take(&mut known.commands).into_iter().unzip();
+            for (keys, commands) in keys.chunks(PAGE_KEYS).zip(commands.chunks(PAGE_KEYS)) {
+                let answers = keys.iter().zip(to.client()?.ask_each(commands)?);
+                answers
+                    .filter(|(_, answer)| matches!(answer, OwnedFrame::Error(_)))
+                    .for_each(|(key, _)| known.spoil(key));
+            }
+            let stale = std::mem::take(&mut known.stale).into_iter();
+            let stale: Vec<_> = stale.filter(|key| !known.foreign.contains(key) && !to.reserves(key)).collect();
+            self.from.select(database)?;
+            stale.chunks(PAGE_KEYS).try_for_each(|keys| self.copy(database, keys, to))?;
+        }
+        to.send()
+    }
+
+    /// Replaces keys of the target with their current values.
+    fn copy(&mut self, database: u32, keys: &[Vec<u8>], to: &mut ToServer) -> Result<(), Error> {
+        let mut asked = vec![words([&b"MULTI"[..]]), words([&b"INFO"[..], b"replication"]), words([&b"TIME"[..]])];
+        asked.extend(keys.iter().flat_map(|key| [words([&b"DUMP"[..], key]), words([&b"PTTL"[..], key])]));
+        asked.push(words([&b"EXEC"[..]]));
+        let read = self.from.ask(&asked)?.pop().unwrap_or(OwnedFrame::Null);
+        let [info, time, values @ ..] = items(&read) else { return Err(self.from.refused(b"EXEC", "no replies")) };
+        let copied_at = offset_in(info).ok_or_else(|| self.from.refused(b"INFO", "no replication offset"))?;
+        let [seconds, micros] =
+            [0, 1].map(|at| items(time).get(at).and_then(|it| text(it).parse::<u64>().ok()).unwrap_or(0));
+        let own = &self.databases.entry(database).or_default().own;
+        let found = keys
+            .iter()
+            .zip(values.as_chunks::<2>().0)
+            .filter(|(key, [dump, _])| own.contains(*key) || *dump != OwnedFrame::Null);
+        let found: Vec<_> = found.map(|(key, value)| (key, value, own.contains(key))).collect();
+        let new: Vec<&[u8]> = found.iter().filter(|(.., is_own)| !is_own).map(|(key, ..)| &key[..]).collect();
+        let mut are_free = to.begin(&new)?.into_iter();
+        for (key, [payload, ttl_ms], is_own) in found {
+            if !is_own {
+                let is_free = are_free.next() == Some(true);
+                self.note(database, key.clone(), is_free);
+                if !is_free {
+                    continue;
+                }
+                self.outcome.copied += 1;
+            }
+            let known = self.databases.entry(database).or_default();
+            if is_own {
+                to.put(words([&b"DEL"[..], key]))?;
+            }
+            if *payload == OwnedFrame::Null {
+                known.own.remove(key);
+                continue;
+            }
+            let Ok(mut dump) = rdb::payload(bytes(payload), u64::MAX) else {
+                self.outcome.losses.add("keys not copied, as Dotted cannot read their dumps", shown(key));
+                continue;
+            };
+            dump.deadline_ms =
+                u64::try_from(number(ttl_ms)).ok().map(|ttl_ms| seconds * 1_000 + micros / 1_000 + ttl_ms);
+            put_dump(key, &dump, to, &mut self.outcome.losses)?;
+            if bytes(payload).len() >= LARGE_BYTES && !matches!(dump.contents, Contents::ExpiringHash(_)) {
+                known.large.insert(key.clone(), Large { copied_at, expires_ms: dump.deadline_ms.unwrap_or(u64::MAX) });
+            }
+        }
+        // The target must have these before a command is applied to them.
+        to.send()
+    }
+}

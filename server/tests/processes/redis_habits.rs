@@ -1,0 +1,68 @@
+//! The flags, files and monitoring commands that people bring from Redis.
+
+use std::io::{Read as _, Write as _};
+
+use crate::support::{Process, dotted, in_memory, refused, three_nodes};
+
+#[test]
+fn a_redis_conf_is_read_and_settings_without_effect_are_named_once() {
+    let data = tempfile::tempdir().expect("a directory");
+    let [file, socket, password] =
+        ["redis.conf", "socket", "password"].map(|name| data.path().join(name).display().to_string());
+    let settings = format!(
+        "\u{feff}# Cache\r\nmaxmemory 100mb\r\ntimeout 5m\r\nsave 900 1\r\nhz 10\r\nappendfsync everysec\r\nunixsocket \"{socket}\"\r\n"
+    );
+    std::fs::write(&file, settings).and_then(|()| std::fs::write(&password, "secret\n")).expect("they are written");
+    let node = Process::serve(&data.path().join("a"), &["--config", &file, "--requirepass-file", &password]);
+    let mut client = node.client();
+    assert_eq!(
+        client.run_all("AUTH secret; CONFIG GET maxmemory; CONFIG GET timeout; CONFIG GET appendfsync"),
+        "OK; maxmemory 104857600; timeout 300; appendfsync everysec"
+    );
+    assert_eq!(
+        client.run_all("CONFIG SET hz 20; CONFIG SET activedefrag yes; CONFIG SET activedefrag no"),
+        "OK; OK; OK"
+    );
+    node.until_logged("activedefrag");
+    assert_eq!((node.log().matches("hz").count(), node.log().matches("activedefrag").count()), (1, 1));
+    assert!(client.run("CONFIG SET appendfsync always").contains("appendfsync cannot be honoured"));
+    let (mut unix, mut reply) = (std::os::unix::net::UnixStream::connect(socket).expect("it listens"), [0; 7]);
+    unix.write_all(b"GET k\r\n").and_then(|()| unix.read_exact(&mut reply)).expect("it answers");
+    assert_eq!(&reply, b"-NOAUTH");
+    std::fs::write(&file, "rename-command FLUSHALL \"\"\n").expect("it is written");
+    assert!(refused(&dotted(&["serve", &file, "--in-memory"])).contains("rename-command cannot be honoured"));
+}
+
+#[test]
+fn an_idle_client_is_closed_and_a_blocked_one_is_not() {
+    let node = in_memory(&["--timeout", "1s"]);
+    let (mut idle, mut blocked) = (node.client(), node.client());
+    blocked.send(b"BLPOP q 0\r\n");
+    assert!(idle.is_closed());
+    node.client().run("RPUSH q x");
+    assert_eq!(blocked.receive_text(), "q\nx");
+}
+
+#[test]
+fn commandstats_count_calls_failures_and_refusals() {
+    let node = in_memory(&[]);
+    let mut client = node.client();
+    client.run_all("SET k v; INCR k; INCR; CLIENT ID");
+    client.call(&["EVAL", "return redis.call('set', 'other', 1)", "0"]);
+    let stats = client.run("INFO commandstats");
+    let line =
+        |name: &str| stats.lines().find(|line| line.starts_with(&format!("cmdstat_{name}:"))).expect("it is listed");
+    assert!(line("set").contains("calls=2,") && line("client|id").contains("calls=1,"), "{stats}");
+    assert!(line("incr").ends_with("rejected_calls=1,failed_calls=1"), "{stats}");
+}
+
+#[test]
+fn every_node_answers_as_the_sentinel_of_itself() {
+    let data = tempfile::tempdir().expect("a directory");
+    for node in &three_nodes(data.path()) {
+        let mut client = node.client();
+        assert_eq!(client.run("SENTINEL GET-MASTER-ADDR-BY-NAME any").replace('\n', ":"), node.address);
+        let masters = client.run_all("SENTINEL MASTERS");
+        assert!(masters.starts_with("name mymaster") && masters.contains("num-other-sentinels 2"), "{masters}");
+    }
+}

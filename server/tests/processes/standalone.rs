@@ -1,0 +1,58 @@
+//! A single node takes any keys together, and a cluster those of a one-slot bucket.
+
+use crate::support::{Process, three_nodes};
+
+const ACCOUNTS: &str = "a0 a1 a2 a3 a4 a5 a6 a7";
+
+fn total(node: &Process) -> i64 {
+    node.client().run(&format!("MGET {ACCOUNTS}")).lines().map(|balance| balance.parse::<i64>().unwrap_or(0)).sum()
+}
+
+#[test]
+fn transfers_between_slots_are_atomic_for_readers_and_across_a_kill() {
+    let data = tempfile::tempdir().expect("a directory");
+    let mut node = Process::serve(data.path(), &["--workers", "4"]);
+    let writers = [0, 1, 2].map(|writer| {
+        let mut client = node.client();
+        std::thread::spawn(move || {
+            let script = "\"redis.call('decr', ARGV[1]) return redis.call('incr', ARGV[2])\"";
+            for (from, to) in (writer..).map(|step: u64| (step % 8, step / 8 % 8)) {
+                let transfer = format!(
+                    "MULTI\r\nDECR a{from}\r\nINCR a{to}\r\nEXEC\r\nEVAL {script} 0 a{to} a{}\r\n",
+                    (from + 3) % 8
+                );
+                if !client.try_send(transfer.as_bytes()) || (0..5).any(|_| client.try_receive_text().is_none()) {
+                    break;
+                }
+            }
+        })
+    });
+    (0..300).for_each(|_| assert_eq!(total(&node), 0));
+    node.kill();
+    writers.into_iter().for_each(|writer| writer.join().expect("it ends with the node"));
+    let node = Process::serve(data.path(), &["--workers", "3"]);
+    assert_eq!((total(&node), node.client().run(&format!("EXISTS {ACCOUNTS}"))), (0, "8".to_owned()));
+}
+
+#[test]
+fn a_node_that_has_served_cross_slot_commands_names_their_prefixes_when_another_joins() {
+    let data = tempfile::tempdir().expect("a directory");
+    let first = Process::serve(&data.path().join("a"), &["--name", "a"]);
+    assert_eq!(first.client().run_all("RPUSH jobs:new x; BLMOVE jobs:new jobs:busy LEFT LEFT 0"), "1; x");
+    let _second = Process::serve(&data.path().join("b"), &["--name", "b", "--join", &first.peer_address()]);
+    first.until_logged("prefixes \"jobs:\"");
+    assert!(first.client().run("RPOPLPUSH jobs:busy jobs:new").starts_with("CROSSSLOT"));
+}
+
+#[test]
+fn only_an_empty_bucket_changes_its_slot() {
+    let data = tempfile::tempdir().expect("a directory");
+    let nodes = three_nodes(data.path());
+    let mut client = nodes[0].client();
+    let refused = client.run_all("SELECT 1; SET jobs:x 1; DOT.BUCKET SET jobs: ONESLOT; GET jobs:x");
+    assert!(refused.contains("only while it has no keys") && refused.ends_with("; 1"), "{refused}");
+    assert_eq!(client.run_all("DEL jobs:x; DOT.BUCKET SET jobs: ONESLOT"), "1; OK");
+    assert_eq!(nodes[2].client().run_all("RPUSH jobs:new x; RPOPLPUSH jobs:new jobs:busy"), "1; x");
+    assert!(client.run("RPOPLPUSH a b").starts_with("CROSSSLOT"));
+    assert!(client.run("DOT.BUCKET DEL jobs:").contains("only while it has no keys"));
+}
