@@ -26,6 +26,7 @@ mod reply;
 mod scanner;
 
 pub use double::DoubleText;
+pub(crate) use double::parse_float;
 pub use integer::{IntegerText, parse_integer};
 pub use limits::{Access, Limits};
 pub use protocol::Protocol;

@@ -57,7 +57,7 @@ impl Monitors {
     /// Sends a command to all monitors. A monitor whose queue is full is disconnected, so that none misses a command
     /// silently.
     pub(crate) fn show<'a>(&self, database: replica::Namespace, from: &str, words: impl Iterator<Item = &'a [u8]>) {
-        let line = Bytes::from(line(&format!("{database} {from}"), words));
+        let line = Bytes::from(line(database, from, words));
         self.with(|all| {
             all.retain(|monitor| {
                 let is_told = monitor.subscriber.deliver_line(line.clone());
@@ -71,9 +71,9 @@ impl Monitors {
 }
 
 /// `1339518083.107412 [0 127.0.0.1:60866] "keys" "*"`
-fn line<'a>(from: &str, words: impl Iterator<Item = &'a [u8]>) -> String {
+fn line<'a>(database: replica::Namespace, from: &str, words: impl Iterator<Item = &'a [u8]>) -> String {
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    let mut line = format!("{}.{:06} [{from}]", now.as_secs(), now.subsec_micros());
+    let mut line = format!("{}.{:06} [{database} {from}]", now.as_secs(), now.subsec_micros());
     for word in words {
         line.push_str(" \"");
         for byte in &word[..word.len().min(WORD_BYTES)] {
@@ -100,14 +100,18 @@ mod tests {
 
     #[test]
     fn bytes_are_shown_as_redis_shows_them() {
-        let shown = line("127.0.0.1:1", [&b"SET"[..], b"a\"b\\ \x01\n\r\t\x07\x08\xff"].into_iter());
+        let shown = line(
+            replica::Namespace::default(),
+            "127.0.0.1:1",
+            [&b"SET"[..], b"a\"b\\ \x01\n\r\t\x07\x08\xff"].into_iter(),
+        );
         let (_, words) = shown.split_once(" [0 127.0.0.1:1] ").expect("where it comes from");
         assert_eq!(words, r#""SET" "a\"b\\ \x01\n\r\t\a\b\xff""#);
     }
 
     #[test]
     fn a_large_word_is_cut() {
-        let shown = |bytes: usize| line("", [vec![b'x'; bytes].as_slice()].into_iter());
+        let shown = |bytes: usize| line(replica::Namespace::default(), "", [vec![b'x'; bytes].as_slice()].into_iter());
         assert!(shown(WORD_BYTES).ends_with(&format!(" \"{}\"", "x".repeat(WORD_BYTES))));
         assert!(shown(16 * 1024 * 1024).ends_with(&format!(" \"{}..\"", "x".repeat(WORD_BYTES))));
     }

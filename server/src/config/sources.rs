@@ -246,6 +246,7 @@ fn toml_settings(text: &str) -> Settings {
             DeValue::String(text) => text.clone().into_owned(),
             DeValue::Integer(number) => whole(number).map_err(|why| (line, format!("{name}: {why}")))?,
             DeValue::Boolean(yes) => yes.to_string(),
+            DeValue::Table(_) => return Err((line, format!("there is no setting {name} that is a table"))),
             _ => return Err((line, format!("{name} takes a string, an integer or a boolean"))),
         };
         settings.push((name.to_owned(), value, line));

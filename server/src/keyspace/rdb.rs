@@ -13,8 +13,7 @@ use replica::ByteString;
 
 use crate::keyspace::dump::{Contents, Dump};
 use crate::keyspace::rdb::input::{CHECKSUM, Input};
-use crate::request::arguments::parse_float;
-use crate::resp::Reply;
+use crate::resp::{Reply, parse_float};
 
 /// The versions of Redis up to 8.8, and the first of Valkey's own. Type 22 differs between them.
 const REDIS_VERSIONS: std::ops::RangeInclusive<u16> = 1..=14;

@@ -8,6 +8,7 @@ use serde_bytes::Bytes;
 use crate::acl::User;
 use crate::node::Node;
 use crate::request::error::Refused;
+pub(crate) use crate::resp::parse_float;
 use crate::resp::{Reply, Scanner, parse_integer};
 
 #[derive(Clone, Copy)]
@@ -142,18 +143,4 @@ impl<'a> Arguments<'a> {
         let number = parse_integer(self.get(index)).and_then(|number| u64::try_from(number).ok());
         number.ok_or_else(|| Reply::error(otherwise).into())
     }
-}
-
-/// Parses a double as Redis does: the whole text must be a number for C's `strtod`, without blanks, and not NaN.
-#[must_use]
-pub(crate) fn parse_float(bytes: &[u8]) -> Option<f64> {
-    let text = std::str::from_utf8(bytes).ok()?;
-    let digits = text.trim_start_matches(['+', '-']);
-    if text.len() - digits.len() > 1 || digits.is_empty() {
-        return None;
-    }
-    let number: f64 = text.parse().ok()?;
-    // A number that overflows to infinity is refused too.
-    let is_number = !number.is_nan() && (number.is_finite() || digits.as_bytes()[0].eq_ignore_ascii_case(&b'i'));
-    is_number.then_some(number)
 }

@@ -156,6 +156,20 @@ impl Digits {
     }
 }
 
+/// Parses a double as Redis does: the whole text must be a number for C's `strtod`, without blanks, and not NaN.
+#[must_use]
+pub(crate) fn parse_float(bytes: &[u8]) -> Option<f64> {
+    let text = std::str::from_utf8(bytes).ok()?;
+    let digits = text.trim_start_matches(['+', '-']);
+    if text.len() - digits.len() > 1 || digits.is_empty() {
+        return None;
+    }
+    let number: f64 = text.parse().ok()?;
+    // A number that overflows to infinity is refused too.
+    let is_number = !number.is_nan() && (number.is_finite() || digits.as_bytes()[0].eq_ignore_ascii_case(&b'i'));
+    is_number.then_some(number)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -109,6 +109,9 @@ impl Drop for Connection {
     }
 }
 
+/// The rest of a command, which needs the session: with the reply so far, and whether the client wants one.
+type Unfinished = (Continuation, Rc<Cell<Option<Reply>>>, bool);
+
 struct Connection {
     worker: WorkerRef,
     node: Arc<Node>,
@@ -126,8 +129,7 @@ struct Connection {
     last_came_at: Instant,
     /// The buffer size last reported.
     counted_bytes: usize,
-    /// The rest of the last command, which needs the session: with the reply so far, and whether the client wants one.
-    unfinished: Option<(Continuation, Rc<Cell<Option<Reply>>>, bool)>,
+    unfinished: Option<Unfinished>,
     /// The next command waits for eviction, or for a pause to end.
     is_delayed: Cell<bool>,
     /// A command was executed since the last turn ended.

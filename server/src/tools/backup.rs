@@ -81,7 +81,11 @@ pub fn backup(options: &BackupOptions) -> Result<(), Error> {
 }
 
 fn write_all(from: &mut Client, options: &BackupOptions, mut to: ToFile) -> Result<Outcome, Error> {
-    let selection = Selection { only: options.from.node.database, matching: options.matching.as_deref() };
+    let selection = Selection {
+        only: options.from.node.database,
+        named_by: "the address with /",
+        matching: options.matching.as_deref(),
+    };
     let outcome = copy(from, selection, &mut to)?;
     let mark = format!("{MARK} {} {} {:08x}", to.version, outcome.copied, to.sum.clone().finalize());
     to.put(words([&b"ECHO"[..], mark.as_bytes()]))?;

@@ -100,6 +100,8 @@ pub(super) trait Sink {
 pub(super) struct Selection<'s> {
     /// The one database to copy, into the one that the destination has selected. With `None`, each goes to its own number.
     pub(super) only: Option<u32>,
+    /// How the user names a database: the text before its number.
+    pub(super) named_by: &'static str,
     pub(super) matching: Option<&'s str>,
 }
 
@@ -108,7 +110,9 @@ impl Selection<'_> {
     pub(super) fn enter(&self, database: u32, to: &mut dyn Sink, losses: &mut Losses) -> Result<bool, Error> {
         let is_copied = self.only.map_or_else(|| to.select(database), |only| Ok(only == database))?;
         if !is_copied {
-            let why = if self.only.is_some() { "another was named" } else { "the target does not have it" };
+            let why = self
+                .only
+                .map_or("the target does not have it".to_owned(), |_| format!("use {}{database}", self.named_by));
             losses.add(
                 "other databases have keys as well, which were not copied",
                 format!("database {database} ({why})"),

@@ -94,7 +94,11 @@ impl ImportOptions {
     /// Returns the keys to copy from a source whose address names this database.
     fn selection(&self, database: Option<u32>) -> Selection<'_> {
         let into_one = self.to.node.database.filter(|database| *database > 0).map(|_| 0);
-        Selection { only: self.database.or(database).or(into_one), matching: self.matching.as_deref() }
+        Selection {
+            only: self.database.or(database).or(into_one),
+            named_by: "--database ",
+            matching: self.matching.as_deref(),
+        }
     }
 
     fn target(&self, client: Client) -> ToServer {

@@ -1,6 +1,7 @@
 """Django's cache on database 1, channels_redis, and a client that is configured for Sentinel."""
 
 import asyncio
+import socket
 import sys
 
 import redis
@@ -24,8 +25,11 @@ settings.configure(
     },
 )
 
-# The first sentinel is down.
-plain = redis.Sentinel([("127.0.0.1", 1), ("127.0.0.1", PORT)], sentinel_kwargs={"retry": None}).master_for("mymaster")
+# The first sentinel is down: its port is bound, and nothing listens.
+down = socket.socket()
+down.bind(("127.0.0.1", 0))
+sentinels = [down.getsockname(), ("127.0.0.1", PORT)]
+plain = redis.Sentinel(sentinels, sentinel_kwargs={"retry": None}).master_for("mymaster")
 plain.set("other", "kept")
 cache.set_many({"a": 1, "b": [2]}, 30)
 assert cache.incr("a") == 2

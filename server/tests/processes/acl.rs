@@ -227,7 +227,7 @@ fn nothing_of_the_node_is_done_by_way_of_keys() {
     }
     assert!(reader.run("CONFIG GET timeout-ms").starts_with("NOPERM"));
     assert_eq!(root.run("MULTI"), "OK");
-    assert!(root.run("CONFIG SET timeout-ms 5000").contains("CONFIG has no key"));
+    assert!(root.run("DOT.FAULT HEAL").contains("DOT.FAULT has no key"));
     assert!(root.run("DOT.WITH R 1 CONFIG SET timeout-ms 5000").starts_with("ERR DOT.WITH"));
     assert!(root.run("EXEC").starts_with("EXECABORT"));
 }

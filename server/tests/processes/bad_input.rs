@@ -65,7 +65,7 @@ fn wrong_commands_arities_types_and_numbers_have_the_texts_clients_know() {
         ("HGET set f", "WRONGTYPE Operation against a key holding the wrong kind of value"),
         ("INCR s", "ERR value is not an integer or out of range"),
         ("INCRBY n 1.5", "ERR value is not an integer or out of range"),
-        ("SELECT 1", "ERR DB index is out of range"),
+        ("SELECT 16", "ERR DB index is out of range"),
         ("HELLO 4", "NOPROTO unsupported protocol version"),
         ("SET s v WRONG", "ERR syntax error"),
         ("SCAN x", "ERR invalid cursor"),

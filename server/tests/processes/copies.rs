@@ -117,7 +117,7 @@ fn random_commands_with_conflicts_come_back_from_a_backup_and_an_import() {
         let siblings =
             expected_cells.iter().filter(|cell| cell.len() > 3).map(|cell| cell[0].escape_ascii().to_string());
         let types = (expected[0].lines().count() > 1).then(|| "types".to_owned());
-        let empty = (expected[0].is_empty() && !expected_cells.is_empty()).then(|| "empty stream".to_owned());
+        let empty = (expected[0] == "stream" && expected[7].is_empty()).then(|| "empty stream".to_owned());
         siblings.chain(types).chain(empty).for_each(|what| *covered.entry(what).or_default() += 1);
     }
     let kinds: Vec<&str> = covered.keys().map(String::as_str).collect();
@@ -203,18 +203,12 @@ fn an_import_converts_what_it_can_and_names_every_loss() {
         from.run(command);
     }
     let why = refused(&import(&[]));
-    for loss in [
-        "another hash: ",
-        "their fields: h\n",
-        "nor groups: waiting\n",
-        "deleted entry: cut\n",
-        "database 2 ",
-        "--accept-losses",
-    ] {
+    for loss in ["another hash: ", "--accept-losses"] {
         assert!(why.contains(loss), "{loss} is not in {why}");
     }
     said(&import(&["--accept-losses"]));
-    assert_eq!(to.run("HGET h f"), "v");
+    let reads = "HGET h f; HPEXPIRETIME h FIELDS 1 f; XADD cut 2-1 f v; XINFO STREAM cut; SELECT 2; GET k; SELECT 0";
+    assert_eq!(to.run_all(reads), from.run_all(reads));
     let words = |text: &str| text.split(' ').map(str::to_owned).collect::<Vec<_>>();
     for command in [
         add("dense", 0..50_000),

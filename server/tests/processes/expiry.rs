@@ -52,3 +52,26 @@ fn a_sibling_that_is_picked_keeps_its_own_ttl() {
         assert_eq!(client.run("EXPIRETIME k"), expected, "{how}");
     }
 }
+
+#[test]
+fn an_expired_field_is_gone_everywhere_but_a_concurrent_value_stays() {
+    let data = tempfile::tempdir().expect("a directory");
+    let nodes = crate::support::three_nodes(data.path());
+    let [mut a, mut b, mut c] = nodes.each_ref().map(|node| node.client());
+    assert_eq!(
+        a.run_all("DOT.WITH W 3 HSET h f old g old kept v; DOT.WITH W 3 HSET only f v; DOT.FAULT CUT a"),
+        "3; 1; OK"
+    );
+    a.until("DOT.LAYOUT SHOW", |shown| shown.matches("alive\n1").count() == 1);
+    b.until("DOT.LAYOUT SHOW", |shown| shown.matches("alive\n1").count() == 2);
+    assert_eq!(a.run("DOT.WITH W 1 HSET h f new"), "0");
+    assert_eq!(b.run_all("HPEXPIRE h 200 FIELDS 2 f g; HPEXPIRE only 200 FIELDS 1 f"), "1 1; 1");
+    b.until("HLEN h", |fields| fields == "1");
+    b.run("DOT.FAULT HEAL");
+    crate::support::until_well(&nodes.each_ref());
+    for client in [&mut a, &mut b, &mut c] {
+        client.until("HGETALL h", |all| all == "f\nnew\nkept\nv");
+        client.until("DBSIZE", |keys| keys == "1");
+        assert_eq!(client.run("HTTL h FIELDS 2 f g"), "-1\n-2");
+    }
+}

@@ -108,7 +108,7 @@ fn keys_holds_only_the_names_that_match() {
 #[test]
 fn what_was_popped_or_delivered_is_in_the_reply() {
     let data = tempfile::tempdir().unwrap();
-    let node = Process::serve(data.path(), &["--command-memory-bytes", BUDGET]);
+    let node = Process::serve(&data.path().join("a"), &["--command-memory-bytes", BUDGET]);
     let (mut client, value) = (node.client(), "v".repeat(1 << 20));
     for n in 0..40 {
         client.call(&["RPUSH", &format!("l{n}"), &value]);
@@ -119,6 +119,10 @@ fn what_was_popped_or_delivered_is_in_the_reply() {
     let pops: Vec<_> = (0..40).map(|n| vec!["LPOP".to_owned(), format!("l{n}")]).collect();
     let read = repeated("XREADGROUP GROUP g c NOACK STREAMS", |n| format!("s{n}"), 40);
     let read = [read, vec![">".to_owned(); 40]].concat();
+    // A single node refuses the whole transaction, and a cluster its later batches.
+    assert_eq!(values_in(client.transaction(&pops)), 0);
+    let _second = Process::serve(&data.path().join("b"), &["--join", &node.peer_address()]);
+    client.until("DOT.LAYOUT SHOW", |shown| shown.matches("serving\n1024").count() == 2);
     let popped: Vec<usize> = (0..8).map(|_| values_in(client.transaction(&pops))).collect();
     let delivered: usize = (0..8).map(|_| values_in(client.call(&read))).sum();
     assert!(popped[0] < 40);

@@ -123,3 +123,32 @@ fn commands_in_a_script_obey_the_limits_of_values_and_keys() {
     assert_eq!(client.run("DBSIZE"), "0");
     assert_eq!(client.run("CONFIG GET lua-time-limit"), "lua-time-limit\n5000");
 }
+
+#[test]
+fn scripts_have_the_json_settings_flags_and_error_places_of_redis() {
+    let node = crate::support::in_memory(&[]);
+    for (script, expected) in [
+        (r#"return #cjson.decode('"\255\254"')"#, "2"),
+        (r#"return #cjson.decode('"\\ud83d\\ude00"')"#, "4"),
+        ("cjson.encode_number_precision(3) return cjson.encode(3.14159)", "3.14"),
+        ("return cjson.encode(3.14159)", "3.14159"),
+        (
+            "local a = {} a[1] = a return cjson.encode(a)",
+            "ERR user_script:1: Cannot serialise, excessive nesting (1001)",
+        ),
+        (
+            "return cjson.decode(string.rep('[', 2000))",
+            "ERR user_script:1: Found too many nested data structures (1001)",
+        ),
+        ("\nreturn missing", "ERR user_script:2: Script attempted to access nonexistent global variable 'missing'"),
+        ("#!lua flags=fast\nreturn 1", "ERR Unexpected flag in script shebang: fast"),
+        ("return server.call('blpop', 'nothing', 0)", "(nil)"),
+    ] {
+        let reply = node.client().call(&["EVAL", script, "0"]);
+        assert_eq!(
+            reply.split(" script: ").next().unwrap_or_default().split(" at character").next(),
+            Some(expected),
+            "{script}"
+        );
+    }
+}

@@ -132,8 +132,11 @@ fn a_stream_is_shown_whole_with_what_is_not_acknowledged() {
     client.run("XREADGROUP GROUP g ann COUNT 2 STREAMS q >");
     let shown = client.run("XINFO STREAM q FULL COUNT 1");
     let times = |line: &&str| line.len() < 13 || !line.bytes().all(|byte| byte.is_ascii_digit());
-    let expected = "length 3 last-generated-id 1-3 entries 1-1 a b groups name g last-delivered-id 1-2 entries-read 2 \
-                    lag 1 pel-count 2 pending 1-1 ann 1 consumers name ann seen-time pel-count 2 pending 1-1 1";
+    let expected = "length 3 radix-tree-keys 1 radix-tree-nodes 2 last-generated-id 1-3 max-deleted-entry-id 0-0 \
+                    entries-added 3 recorded-first-entry-id 1-1 \
+                    entries 1-1 a b groups name g last-delivered-id 1-2 entries-read 2 \
+                    lag 1 pel-count 2 pending 1-1 ann 1 consumers name ann seen-time active-time pel-count 2 pending 1-1 1";
     assert_eq!(shown.lines().filter(times).collect::<Vec<_>>().join(" "), expected);
     assert_eq!(client.run("XINFO STREAM q FULL COUNT 0").matches("1-2").count(), 4, "entry, group, and pending twice");
+    assert_eq!(client.run_all("XDEL q 1-3; XREAD STREAMS q +"), "1; q 1-2 c d");
 }

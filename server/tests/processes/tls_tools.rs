@@ -53,7 +53,10 @@ fn every_tool_speaks_tls() {
     let backup = data.path().join("backup");
     let backup = backup.to_str().expect("a path");
     assert_eq!(said(&run(&["backup", backup], &whole)), "1 keys saved\n");
-    assert_eq!(said(&run(&["restore", "--replace", backup], &whole)), "1 keys restored\n");
+    assert_eq!(
+        said(&run(&["restore", "--replace", backup], &whole)),
+        "1 keys restored; 1 existing keys were overwritten\n"
+    );
 
     // Without a certificate of one's own, by another authority, under another name, without any.
     assert!(refused(&run(&["status"], &to)).contains(&format!("localhost:{port}")));

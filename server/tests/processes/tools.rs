@@ -75,7 +75,10 @@ fn a_backup_of_a_running_node_makes_a_new_cluster_the_same() {
 
     let why = refused(&dotted(&["restore", path, "--node", &new.address]));
     assert!(why.contains("has 11 keys: restore into an empty one"), "{why}");
-    assert_eq!(said(&dotted(&["restore", path, "--node", &new.address, "--replace"])), "11 keys restored\n");
+    assert_eq!(
+        said(&dotted(&["restore", path, "--node", &new.address, "--replace"])),
+        "11 keys restored; 11 existing keys were overwritten\n"
+    );
     assert_eq!(shown(&mut new_client), shown(&mut old_client));
 
     // Anything but the whole is refused before the first command is sent.
@@ -192,8 +195,8 @@ fn the_files_of_a_redis_are_imported_and_stay_as_they_are() {
         dotted(&[&["import", data.path().join(name).to_str().unwrap(), "--node", &node.address], more].concat())
     };
     let mut client = node.client();
-    for name in ["dump.rdb", "appendonlydir", "old.aof"] {
-        assert_eq!(said(&import(name, &["--accept-losses"])), "2 keys imported\n", "{name}");
+    for (name, keys) in [("dump.rdb", 3), ("appendonlydir", 3), ("old.aof", 2)] {
+        assert_eq!(said(&import(name, &[])), format!("{keys} keys imported\n"), "{name}");
         assert_eq!(client.run("LRANGE q 0 -1"), "a\nb");
         assert!(client.run("TTL k").parse::<i64>().unwrap() > 900);
         client.run("FLUSHALL");

@@ -102,7 +102,7 @@ fn what_was_read_is_told_to_be_void_once_when_it_changes() {
         ("GET k", "k", "SET k 1"),
         ("MGET k other", "other", "INCR other"),
         ("TTL other", "other", "EXPIRE other 100"),
-        ("DOT.GET other", "other", "FLUSHALL"),
+        ("DOT.GET other", "*", "FLUSHALL"),
     ] {
         assert!(!reader.run(read).contains("rror"), "{read}");
         reader.void();
@@ -140,7 +140,7 @@ fn with_noloop_a_client_is_told_of_the_writes_of_others_only() {
         assert_eq!(own.void(), [key], "it may have kept what it wrote");
         own.run(&format!("GET {key}"));
         own.run("FLUSHALL");
-        assert_eq!(own.void(), [key], "it does not know what there was");
+        assert_eq!(own.void(), ["*"], "a flush invalidates everything");
     }
 }
 

@@ -61,7 +61,7 @@ impl<A: Actor> Label<A> {
             Label::Origin(value) => (9, value, 0),
             Label::KeyTtl => (6, own, 0),
             Label::KeptTtl => (7, own, 0),
-            Label::FieldTtl(ms) => (10, own, ms.map_or(-1, |ms| i64::try_from(ms).unwrap_or(i64::MAX))),
+            Label::FieldTtl(ms) => (10, own, ms.map_or(0, |ms| i64::try_from(ms).unwrap_or(i64::MAX).max(1))),
             Label::Expired(before) => (8, own, i64::try_from(before.0).unwrap_or(i64::MAX)),
         };
         let total = Decimal::from_parts(argument, (tie(own.counter) * TAGS + tag) as i64).unwrap_or_default();
@@ -85,7 +85,7 @@ impl<A: Actor> Label<A> {
                 6 => Label::KeyTtl,
                 7 => Label::KeptTtl,
                 8 => Label::Expired(Hlc(u64::try_from(mark.total.whole()).ok()?)),
-                10 => Label::FieldTtl(u64::try_from(mark.total.whole()).ok()),
+                10 => Label::FieldTtl(u64::try_from(mark.total.whole()).ok().filter(|ms| *ms > 0)),
                 _ => return None,
             })
         })

@@ -27,7 +27,8 @@ use crate::request::values::{exists, index_range, of_kind};
 use crate::resp::{Reply, parse_integer};
 
 const GROUP: &str = "list";
-const BLOCKING: &[&str] = &["write", "noscript", "blocking", IN_TURN];
+const BLOCKING: &[&str] = &["write", "blocking", IN_TURN];
+const BLOCKING_MOVE: &[&str] = &["write", "denyoom", "blocking", IN_TURN];
 
 pub(crate) static COMMANDS: &[Command] = &[
     on_coordinator("LPUSH", -3, WRITE_FAST, ONE_KEY, GROUP, "Inserts elements at the head of a list.", lpush)
@@ -113,10 +114,18 @@ pub(crate) static COMMANDS: &[Command] = &[
         brpop,
     )
     .access(KeyAccess::All(Access::BOTH)),
-    on_connection("BLMOVE", 6, BLOCKING, TWO_KEYS, GROUP, "Runs LMOVE, waiting for an element.", blmove)
+    on_connection("BLMOVE", 6, BLOCKING_MOVE, TWO_KEYS, GROUP, "Runs LMOVE, waiting for an element.", blmove)
         .access(KeyAccess::FirstAndRest(Access::BOTH, Access::WRITE)),
-    on_connection("BRPOPLPUSH", 4, BLOCKING, TWO_KEYS, GROUP, "Runs RPOPLPUSH, waiting for an element.", brpoplpush)
-        .access(KeyAccess::FirstAndRest(Access::BOTH, Access::WRITE)),
+    on_connection(
+        "BRPOPLPUSH",
+        4,
+        BLOCKING_MOVE,
+        TWO_KEYS,
+        GROUP,
+        "Runs RPOPLPUSH, waiting for an element.",
+        brpoplpush,
+    )
+    .access(KeyAccess::FirstAndRest(Access::BOTH, Access::WRITE)),
     on_connection("BLMPOP", -5, BLOCKING, COUNTED_LATER, GROUP, "Runs LMPOP, waiting for an element.", blmpop)
         .access(KeyAccess::All(Access::BOTH)),
 ];

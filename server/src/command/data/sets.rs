@@ -56,7 +56,7 @@ pub(crate) static COMMANDS: &[Command] = &[
     .access(KeyAccess::All(Access::BOTH))
     .notifies(Events::IfWritten("spop")),
     read_on_coordinator("SRANDMEMBER", -2, READ, ONE_KEY, GROUP, "Returns random members.", srandmember),
-    on_coordinator("SMOVE", 4, WRITE_FAST, TWO_KEYS, GROUP, "Moves a member between two sets of one slot.", smove)
+    on_coordinator("SMOVE", 4, REMOVE_FAST, TWO_KEYS, GROUP, "Moves a member between two sets.", smove)
         .access(KeyAccess::FirstAndRest(Access::BOTH, Access::WRITE))
         .notifies(Events::Custom(events::smove)),
     on_connection("SSCAN", -3, READ, ONE_KEY, GROUP, "Returns a page of members.", sscan),

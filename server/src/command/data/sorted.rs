@@ -40,7 +40,7 @@ pub(crate) use algebra::{members, put};
 
 const GROUP: &str = "sorted-set";
 const STORED: KeySpec = KeySpec::Counted { number: 2, first: true };
-const BLOCKING: &[&str] = &["write", "noscript", "blocking", IN_TURN];
+const BLOCKING: &[&str] = &["write", "blocking", IN_TURN];
 
 pub(crate) static COMMANDS: &[Command] = &[
     on_connection(

@@ -15,7 +15,7 @@ use crate::command::limits::check_member;
 use crate::command::requests::of_partition;
 use crate::command::requests::read_on_coordinator;
 use crate::command::spec::{Command, IN_TURN, NO_KEYS, ONE_KEY, READ, WRITE, on_connection, on_coordinator};
-use crate::keyspace::stream::state::{self, State};
+use crate::keyspace::stream::state::{self, Stream};
 use crate::keyspace::stream::{self, group};
 use crate::node::Node;
 use crate::request::arguments::{Arguments, parse_float};
@@ -127,7 +127,14 @@ fn export(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) 
                     let late = marks.late(key, keys, &node.searches).map_err(|why| failed = Some(why));
                     vec![marks.for_copy(late.unwrap_or_default()).0]
                 }
-                None if kind == CellKind::Entry && name == state::NAME => vec![State::of(cell).encode().0],
+                None if kind == CellKind::Entry && name == state::NAME => match keys.read(key, &state::last_cells()) {
+                    Ok(found) if Stream::of(&found).follows_from_entries() => return ControlFlow::Continue(()),
+                    read => vec![
+                        read.map(|it| Stream::of(&it).state.encode().0)
+                            .map_err(|why| failed = Some(why))
+                            .unwrap_or_default(),
+                    ],
+                },
                 None if kind == CellKind::Deadline => ttls.clone().unwrap_or_default(),
                 None => reading::siblings(&cell.live).into_iter().rev().map(|it| it.value.into_owned()).collect(),
             };

@@ -17,7 +17,7 @@ use crate::command::scripting::called::Called;
 use crate::command::scripting::limits::{self, MEMORY_BYTES, Stop};
 use crate::command::scripting::patterns::{self, Capture, Stopped};
 use crate::command::scripting::shebang::{self, FLAGS, header};
-use crate::command::scripting::values::{Budget, from_lua, to_lua};
+use crate::command::scripting::values::{Budget, from_lua, located, to_lua};
 use crate::command::scripting::{json, libraries};
 use crate::command::spec::flags::Flags;
 use crate::command::spec::registry::{find, known, reentry};
@@ -544,16 +544,13 @@ fn environment(lua: &Lua, named: &[&[u8]], others: &[&[u8]]) -> mlua::Result<Tab
         };
         environment.raw_set(name, value)?;
     }
-    let refuse = |what: &'static str| {
-        lua.create_function(move |_, (_, name): (Table, mlua::String)| -> mlua::Result<()> {
-            Err(mlua::Error::runtime(format!(
-                "Script attempted to {what} global variable '{}'",
-                name.to_string_lossy()
-            )))
-        })
+    let create = |lua: &Lua, ()| Err::<(), _>(located(lua, mlua::Error::runtime("Attempt to modify a readonly table")));
+    let access = |lua: &Lua, (_, name): (Table, mlua::String)| {
+        let why = format!("Script attempted to access nonexistent global variable '{}'", name.to_string_lossy());
+        Err::<(), _>(located(lua, mlua::Error::runtime(why)))
     };
-    guard.raw_set("__newindex", refuse("create")?)?;
-    guard.raw_set("__index", refuse("access nonexistent")?)?;
+    guard.raw_set("__newindex", lua.create_function(create)?)?;
+    guard.raw_set("__index", lua.create_function(access)?)?;
     guard.raw_set("__metatable", false)?;
     environment.set_metatable(Some(guard))?;
     Ok(environment)

@@ -4,7 +4,7 @@ mod decode;
 
 use mlua::{Function, Lua, Table, Value};
 
-use super::values::Budget;
+use super::values::{Budget, located};
 
 /// The greatest nesting of tables, whatever a script sets.
 const DEPTH: i64 = 1_000;
@@ -103,14 +103,16 @@ pub(super) fn library(lua: &Lua) -> mlua::Result<Table> {
     let encode = move |lua: &Lua, value: Value| {
         let mut encoder =
             Encoder { lua, format: &format, settings: settings(lua), out: Vec::new(), budget: Budget::default() };
-        encoder.value(&value, 1)?;
+        encoder.value(&value, 1).map_err(|why| located(lua, why))?;
         lua.create_string(encoder.out)
     };
     let json = lua.create_table()?;
     json.set("encode", lua.create_function(encode)?)?;
     json.set(
         "decode",
-        lua.create_function(|lua, text: mlua::String| decode::decode(lua, &text.as_bytes(), settings(lua)))?,
+        lua.create_function(|lua, text: mlua::String| {
+            decode::decode(lua, &text.as_bytes(), settings(lua)).map_err(|why| located(lua, why))
+        })?,
     )?;
     json.set("null", Value::NULL)?;
     for (name, takes, values) in SETTINGS {

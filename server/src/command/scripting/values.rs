@@ -180,3 +180,14 @@ pub(super) fn from_lua(lua: &Lua, value: &Value, budget: &mut Budget) -> mlua::R
         _ => Reply::Null,
     })
 }
+
+/// Starts the error of a library function with the place of its call in the user's script, as Lua's own errors start.
+pub(super) fn located(lua: &Lua, why: mlua::Error) -> mlua::Error {
+    let place = lua.inspect_stack(1, |caller| Some((caller.source().short_src?.into_owned(), caller.current_line()?)));
+    match (place.flatten().filter(|(source, _)| source.starts_with("user_")), why) {
+        (Some((source, line)), mlua::Error::RuntimeError(why)) => {
+            mlua::Error::runtime(format!("{source}:{line}: {why}"))
+        }
+        (_, why) => why,
+    }
+}

@@ -1,5 +1,7 @@
 //! The keyspace notifications that each command causes, derived from its reply and from its keys before and after.
 
+use std::collections::BTreeSet;
+
 use replica::{CellKind, Keys, Read, StoreError};
 
 use crate::command::spec::flags::Flags;
@@ -89,7 +91,11 @@ impl<'k> Outcome<'_, 'k> {
             let missed = self.keys.iter().filter(|changed| changed.before.kind.is_none());
             missed.for_each(|changed| keys.note(changed.key, "keymiss"));
         }
-        self.keys.iter().filter(|changed| changed.is_new()).for_each(|changed| keys.note(changed.key, "new"));
+        let mut new: BTreeSet<&[u8]> = self.keys.iter().filter(|it| it.is_new()).map(|it| it.key).collect();
+        // A command that sets several strings reports them one after the other.
+        if command.group != "string" {
+            std::mem::take(&mut new).into_iter().for_each(|key| keys.note(key, "new"));
+        }
         let events = match command.events {
             Events::None | Events::Own => Vec::new(),
             Events::Always(event) => self.on_first([(true, event)]),
@@ -97,7 +103,12 @@ impl<'k> Outcome<'_, 'k> {
             Events::IfPositive(event) => self.on_first([(self.is_positive(), event)]),
             Events::Custom(events) => events(self),
         };
-        events.iter().for_each(|(event, key)| keys.note(key, event));
+        for (event, key) in &events {
+            if new.remove(key) {
+                keys.note(key, "new");
+            }
+            keys.note(key, event);
+        }
         let gone = self.keys.iter().filter(|it| it.is_gone() && !events.contains(&("rename_from", it.key)));
         gone.for_each(|changed| keys.note(changed.key, "del"));
     }

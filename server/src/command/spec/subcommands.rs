@@ -82,8 +82,8 @@ pub(crate) const CLUSTER: &[Subcommand] = &[
 pub(crate) const COMMAND: &[Subcommand] = &[
     sub("COUNT", 2, PLAIN, NO_KEYS),
     sub("DOCS", -2, PLAIN, NO_KEYS),
-    sub("GETKEYS", -3, PLAIN, NO_KEYS),
-    sub("GETKEYSANDFLAGS", -3, PLAIN, NO_KEYS),
+    sub("GETKEYS", -4, PLAIN, NO_KEYS),
+    sub("GETKEYSANDFLAGS", -4, PLAIN, NO_KEYS),
     sub("INFO", -2, PLAIN, NO_KEYS),
     sub("LIST", -2, PLAIN, NO_KEYS),
     HELP,

@@ -82,6 +82,11 @@ impl Stream {
         }
     }
 
+    /// Returns whether the state says no more than the entries do.
+    pub(crate) fn follows_from_entries(&self) -> bool {
+        self.top.is_some_and(|last| self.state == State { last, ..State::NONE })
+    }
+
     /// Returns the number of entries that were ever added.
     pub(crate) fn added(&self) -> u64 {
         self.length.saturating_add(self.state.removed)

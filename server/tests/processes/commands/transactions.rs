@@ -34,9 +34,10 @@ fn with_one_slot_whatever_needs_keys_together_takes_any_keys_from_any_node() {
 
 #[test]
 fn a_transaction_takes_commands_that_have_keys_in_one_slot_and_says_what_it_does_not_take() {
-    let (node, _data) = alone();
-    let mut client = node.client();
-    for command in ["CONFIG GET port", "SUBSCRIBE ch", "FLUSHALL", "CLIENT LIST", "DOT.SCRUB"] {
+    let data = tempfile::tempdir().expect("a directory");
+    let nodes = crate::support::three_nodes(data.path());
+    let mut client = nodes[0].client();
+    for command in ["SUBSCRIBE ch", "MONITOR", "DOT.SCRUB"] {
         let said = pipeline(&mut client, &["MULTI", command, "SET k v", "EXEC"]);
         assert!(
             said[1].contains("has no key, and transactions and scripts run on their keys' coordinator"),
@@ -59,8 +60,9 @@ fn a_transaction_takes_commands_that_have_keys_in_one_slot_and_says_what_it_does
     let said = pipeline(&mut client, &["MULTI", "DOT.WITH PW 3 SET k w", "EXEC", "GET k"]);
     let refused = "ERR DOT.WITH applies to a whole transaction: use DOT.WITH .. EXEC";
     assert_eq!((said[1].as_str(), said[2].starts_with("EXECABORT"), said[3].as_str()), (refused, true, "(nil)"));
-    let said = pipeline(&mut client, &["DOT.WITH PW 2", "MULTI", "SET k w", "EXEC", "DOT.WITH PW 1 GET k"]);
-    assert!(said[3].starts_with("ERR") && said[4] == "(nil)", "there is one node: {said:?}");
+    let said = pipeline(&mut client, &["DOT.WITH PW 4", "MULTI", "SET k w", "EXEC", "DOT.WITH PW 1 GET k"]);
+    assert!(said[3].starts_with("ERR") && said[4] == "(nil)", "there are three nodes: {said:?}");
+    let (node, _data) = alone();
     let mut client = node.client();
     let said =
         pipeline(&mut client, &["WATCH k", "MULTI", "SET k w", "INCR {k}", "DOT.WITH RECEIPT EXEC", "DEL k {k}"]);
@@ -234,8 +236,9 @@ fn a_command_of_a_transaction_that_is_wrong_keeps_none_of_the_others_back() {
 /// In a transaction, an unreadable key must not be taken for a missing one and stored as such.
 #[test]
 fn sort_looks_at_keys_of_other_slots_in_a_transaction_too() {
-    let (node, _data) = alone();
-    let mut client = node.client();
+    let data = tempfile::tempdir().expect("a directory");
+    let nodes = crate::support::three_nodes(data.path());
+    let mut client = nodes[0].client();
     for command in ["RPUSH ids 3 1 2", "MSET w1 30 w2 20 w3 10", "MULTI", "SORT ids BY w* GET w* GET #", "GET w1"] {
         client.run(command);
     }

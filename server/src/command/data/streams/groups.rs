@@ -457,11 +457,11 @@ fn read_after(marks: &Marks, ids: &[EntryId], key: &[u8], keys: &Keys<'_, '_>) -
         return Ok(EntriesRead::Derived);
     };
     let (stream, first) = (stream(keys, key)?, first_id(keys, key)?);
-    let next = |read: Option<u64>, id: &EntryId| {
-        let counted = read.filter(|_| !stream.has_gap_from(*id, first));
-        counted.map(|read| read + 1).or_else(|| stream.added_up_to(*id, first))
+    let next = |(read, last): (Option<u64>, EntryId), id: &EntryId| {
+        let counted = read.filter(|_| last >= first && !stream.has_gap_from(last, first));
+        (counted.map(|read| read + 1).or_else(|| stream.added_up_to(*id, first)), *id)
     };
-    Ok(EntriesRead::Counted(ids.iter().fold(read, next)))
+    Ok(EntriesRead::Counted(ids.iter().fold((read, marks.last), next).0))
 }
 
 /// The idle time of a consumer may be too long by this much, so that not every empty read is a write.

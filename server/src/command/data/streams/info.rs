@@ -179,6 +179,9 @@ fn read_and_lag(
         let lag = counted
             .or_else(|| stream.added_up_to(marks.last, first))
             .map(|passed| stream.added().wrapping_sub(passed) as i64);
+        // A group that is before the first entry has all of them to read.
+        let is_behind_all = stream.length == 0 || marks.last.max(stream.state.max_deleted) < first;
+        let lag = if is_behind_all { Some(stream.length as i64) } else { lag };
         return Ok((read.map(|read| read as i64).into(), lag.into()));
     }
     let late = marks.late(group.key, keys, &node.searches)?.len() as u64;
