@@ -96,7 +96,14 @@ impl<R: Read> Snapshot<R> {
                 0xf4 => input.skip_lengths(3)?,
                 code @ 0xf0.. => return Err(Unreadable::Unknown(format!("the opcode {code}"))),
                 kind => {
-                    let (key, contents) = (input.string()?, contents(kind, self.version, input)?);
+                    let key = input.string()?;
+                    let contents = contents(kind, self.version, input).map_err(|why| match why {
+                        Unreadable::Unknown(what) => Unreadable::Unknown(format!(
+                            "{what} in the key '{}'",
+                            key[..key.len().min(64)].escape_ascii()
+                        )),
+                        why => why,
+                    })?;
                     return Ok(Some(Item::Key(key, contents.map(|contents| Dump { contents, deadline_ms }))));
                 }
             }

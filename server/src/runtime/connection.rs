@@ -357,7 +357,10 @@ impl Connection {
                         break;
                     }
                     self.outbox.is_scattered.set(self.outbox.is_scattered.get() && self.outbox.under_way() > 0);
-                    let may_overtake = self.outbox.is_scattered.get() && dispatch::may_cross(&arguments, &self.node);
+                    let may_overtake = match self.node.is_standalone() {
+                        true => self.outbox.is_scattered.get() && dispatch::may_cross(&arguments, &self.node),
+                        false => self.outbox.is_reading(|| dispatch::written_keys(&arguments)),
+                    };
                     let in_turn = may_overtake || dispatch::is_in_turn(&arguments);
                     // Between nodes, a long command could overtake others or be overtaken.
                     let is_long = len + scripting::source_bytes(&arguments, &self.node) > IN_ORDER_BYTES;

@@ -42,6 +42,9 @@ pub struct Outbox {
     pub(super) in_turn: Cell<bool>,
     /// A request in flight may not have reached its partition yet, so a cross-slot call could overtake it.
     pub(super) is_scattered: Cell<bool>,
+    /// One bit for the hash of each key that a read in flight may still look at. A read that meets differing replicas
+    /// reads again, and must not see a later write of its own connection then.
+    reading: [Cell<u64>; 16],
     /// When the last command ended. The next of a pipeline starts then, which saves a reading of the clock.
     pub(super) ended_at: Cell<Option<Instant>>,
 }
@@ -59,12 +62,35 @@ impl Default for Outbox {
             waiting: RefCell::default(),
             in_turn: Cell::default(),
             is_scattered: Cell::default(),
+            reading: Default::default(),
             ended_at: Cell::default(),
         }
     }
 }
 
 impl Outbox {
+    fn bit_of(&self, key: &[u8]) -> (&Cell<u64>, u64) {
+        let hash = xxhash_rust::xxh3::xxh3_64(key);
+        (&self.reading[(hash >> 6) as usize % self.reading.len()], 1 << (hash % 64))
+    }
+
+    /// Records that a read of this key is in flight.
+    pub(super) fn note_read(&self, key: &[u8]) {
+        let (word, bit) = self.bit_of(key);
+        word.set(word.get() | bit);
+    }
+
+    /// Returns whether a read of any of these keys may be in flight. `keys` is called only if any read may be.
+    #[inline]
+    pub(super) fn is_reading<'k>(&self, keys: impl FnOnce() -> Vec<&'k [u8]>) -> bool {
+        if self.under_way() == 0 {
+            self.reading.iter().for_each(|word| word.set(0));
+            return false;
+        }
+        self.reading.iter().any(|word| word.get() > 0)
+            && keys().into_iter().map(|key| self.bit_of(key)).any(|(word, bit)| word.get() & bit > 0)
+    }
+
     pub(super) fn open_slot(&self) -> SlotId {
         let mut slots = self.slots.borrow_mut();
         slots.push_back(None);

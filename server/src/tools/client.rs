@@ -4,7 +4,7 @@ use std::io::{ErrorKind, Read, Write};
 use std::net::{TcpStream, ToSocketAddrs as _};
 use std::str::FromStr;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use clap::Args;
 use redis_protocol::resp2::decode::decode;
@@ -18,6 +18,8 @@ use crate::tools::tls::Trust;
 
 /// The default timeout for one reply.
 const PATIENCE: Duration = Duration::from_secs(60);
+/// The least idle time after which a server may have closed a connection.
+const IDLE: Duration = Duration::from_millis(900);
 /// The maximum size of a reply.
 const MAX_TOOL_REPLY_BYTES: usize = 512 * 1024 * 1024;
 
@@ -205,6 +207,9 @@ impl<T: Read + Write + Send> Stream for T {}
 pub(super) struct Client {
     stream: Box<dyn Stream>,
     socket: TcpStream,
+    /// How it was opened, and when it was last used.
+    origin: (Address, Duration),
+    used: Instant,
     database: u32,
     unread: Vec<u8>,
     address: String,
@@ -252,6 +257,8 @@ impl Client {
         let mut client = Self {
             stream,
             socket,
+            origin: (address.clone(), patience),
+            used: Instant::now(),
             database: 0,
             unread: Vec::new(),
             address: address.to_string(),
@@ -327,7 +334,25 @@ impl Client {
         Ok(answers)
     }
 
+    /// Connects again if the server has closed the connection while it was idle, as one with a `timeout` does.
+    fn reopen(&mut self) -> Result<(), Error> {
+        if std::mem::replace(&mut self.used, Instant::now()).elapsed() < IDLE {
+            return Ok(());
+        }
+        let peeked = self.socket.set_nonblocking(true).and_then(|()| self.socket.peek(&mut [0]));
+        if !peeked.is_err_and(|why| why.kind() == ErrorKind::WouldBlock) {
+            let mut new = Self::connect_with(&self.origin.0, self.origin.1)?;
+            new.select(self.database)?;
+            *self = Self { retries_transient: self.retries_transient, ..new };
+        }
+        self.socket.set_nonblocking(false).map_err(|why| self.unreachable(why))
+    }
+
     fn ask_once(&mut self, commands: &[Words]) -> Result<Vec<OwnedFrame>, Error> {
+        if commands.is_empty() {
+            return Ok(Vec::new());
+        }
+        self.reopen()?;
         let mut bytes = Vec::new();
         commands.iter().for_each(|command| encode(command, &mut bytes));
         let sent = self.stream.write_all(&bytes);

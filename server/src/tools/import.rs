@@ -124,7 +124,7 @@ fn import_snapshot(path: &Path, options: &ImportOptions) -> Result<(), Error> {
     match Snapshot::open(open()?).and_then(verify) {
         Ok(()) => {}
         Err(unknown @ Unreadable::Unknown(_)) => {
-            let loaded = dump_file::load(path).map_err(|why| Error::NotWell(format!("{why}; {unknown}")))?;
+            let loaded = dump_file::load(path).map_err(|why| Error::NotWell(format!("{unknown}; {why}")))?;
             return import_from(&loaded.address, options);
         }
         Err(why) => return Err(Error::Setting(name, why.to_string())),

@@ -74,7 +74,7 @@ fn wrong_commands_arities_types_and_numbers_have_the_texts_clients_know() {
         ("DOT.FAULT CUT nobody", "ERR no node is called 'nobody'"),
         (
             "CONFIG SET timeout-ms x",
-            "ERR CONFIG SET failed (possibly related to argument 'timeout-ms') - timeout-ms takes a number",
+            "ERR CONFIG SET failed (possibly related to argument 'timeout-ms') - timeout-ms takes a number of whole milliseconds, or a duration such as 5s",
         ),
     ] {
         assert_eq!(client.run(command), reply, "{command}");

@@ -51,3 +51,19 @@ fn a_session_goes_on_at_another_node_and_is_told_rather_the_truth_than_something
     at_a.run("DOT.FAULT CUT c");
     assert!(at_c.run("DOT.WITH TIMEOUT 300 SET cart x").starts_with("NOQUORUM"));
 }
+
+#[test]
+fn a_read_that_repairs_does_not_see_a_later_write_of_its_pipeline() {
+    let data = tempfile::tempdir().expect("a directory");
+    let nodes = crate::support::three_nodes(data.path());
+    let mut client = nodes[0].client();
+    assert_eq!(client.run_all("DOT.WITH W 1 R 2 TIMEOUT 100; DOT.FAULT DROP 20"), "OK; OK");
+    let mut answered = 0;
+    for key in 0..150 {
+        client.send(format!("SET k{key} early\r\nGET k{key}\r\nSET k{key} late\r\n").as_bytes());
+        let [_, read, _] = [(); 3].map(|()| client.receive_text());
+        assert_ne!(read, "late");
+        answered += usize::from(read == "early");
+    }
+    assert!(answered > 30, "{answered}");
+}

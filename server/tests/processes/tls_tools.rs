@@ -73,7 +73,10 @@ fn every_tool_speaks_tls() {
     assert!(why.contains("write rediss://HOST:PORT"), "{why}");
     let why = refused(&run(&["import", &source.address, "--from-tls-ca", &other_ca], &plain));
     assert!(why.contains("write rediss://HOST:PORT"), "{why}");
-    assert_eq!(said(&run(&["import", "--replace", &source.address], &whole)), "1 keys imported\n");
+    assert_eq!(
+        said(&run(&["import", "--replace", &source.address], &whole)),
+        "1 keys imported; 1 existing keys were overwritten\n"
+    );
     let missing = data.path().join("nothing.pem");
     let why = refused(&dotted(&["status", "--node", &address, "--tls-ca", missing.to_str().expect("a path")]));
     assert!(why.contains("cannot be used for TLS"), "{why}");

@@ -204,7 +204,10 @@ fn the_files_of_a_redis_are_imported_and_stay_as_they_are() {
     assert_eq!(std::fs::read(data.path().join("old.aof")).unwrap(), old_log);
     assert!(refused(&import("dump.rdb", &["--database", "3"])).contains("database 0 (use --database 0)"));
     assert_eq!(client.run("KEYS *"), "other");
-    assert!(refused(&import("broken.rdb", &[])).contains("redis-server cannot load it"));
+    assert!(refused(&import("broken.rdb", &[])).contains("it is truncated"));
+    std::fs::write(data.path().join("later.rdb"), "REDIS0042 and no more").unwrap();
+    let why = refused(&import("later.rdb", &[]));
+    assert!(why.contains("version 42") && why.contains("redis-server cannot load it"), "{why}");
     assert!(refused(&import("absent.rdb", &[])).contains("cannot be read"));
     assert!(refused(&import(".", &[])).contains("no .manifest"));
 }

@@ -5,7 +5,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use replica::{Answer, Operation, PartitionId, Request};
+use replica::{Answer, Namespace, Operation, PartitionId, Request};
 use smallvec::SmallVec;
 
 use crate::clients::Client;
@@ -211,6 +211,12 @@ impl Gather {
                     let next = finish(vec![budget.admit(answer)], node);
                     return Self::go_on(next, begun, budget, node, worker);
                 }
+                let may_repair =
+                    |request: &&Request| !node.is_standalone() && matches!(request.operation, Operation::Read(_));
+                requests
+                    .iter()
+                    .filter(may_repair)
+                    .for_each(|read| begun.outbox.note_read(Namespace::split(&read.key).1));
                 let is_at_once = |request: &Request| {
                     !walks(&request.operation) && !clears(&request.operation) && worker.may_start_now(request)
                 };

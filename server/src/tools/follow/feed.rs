@@ -49,10 +49,13 @@ impl Feed {
     /// Spools the stream while the feed has a reader.
     fn receive(&self, stream: &mut dyn Stream) -> std::io::Result<()> {
         let (mut chunk, mut acknowledged) = (vec![0; 64 * 1024], Instant::now());
+        // Redis delays the snapshot for as long as a replica keeps sending, so nothing is acknowledged before its reply.
+        let mut has_replied = false;
         while Arc::strong_count(&self.spool) > 1 {
             match stream.read(&mut chunk) {
                 Ok(0) => return Err(std::io::Error::other("it has closed the replication stream")),
                 Ok(read) => {
+                    has_replied |= !chunk[..read].trim_ascii().is_empty();
                     let spool = &mut *self.lock();
                     spool.file.write_all_at(&chunk[..read], spool.written)?;
                     spool.written += read as u64;
@@ -60,7 +63,7 @@ impl Feed {
                 Err(why) if matches!(why.kind(), ErrorKind::WouldBlock | ErrorKind::Interrupted) => {}
                 Err(why) => return Err(why),
             }
-            if acknowledged.elapsed() >= ACKNOWLEDGE {
+            if has_replied && acknowledged.elapsed() >= ACKNOWLEDGE {
                 let (offset, mut bytes) = (self.applied.load(Ordering::Relaxed).to_string(), Vec::new());
                 encode(&words([&b"REPLCONF"[..], b"ACK", offset.as_bytes()]), &mut bytes);
                 stream.write_all(&bytes)?;

@@ -21,7 +21,7 @@ use crate::tools::copy::{Outcome, Selection, Sink, ToServer, put_dump, shown};
 const LARGE_BYTES: usize = 16 * 1024;
 /// A key that expires within this time could expire on the target before a command reaches it.
 const EXPIRY_MARGIN_MS: u64 = 60_000;
-/// The number of stale keys that are read in one transaction.
+/// The number of stale keys that are read at once.
 const PAGE_KEYS: usize = 64;
 /// The commands that change a part of one key, and not its TTL.
 const PARTIAL: &str = "APPEND SETRANGE SETBIT HSET HMSET HSETNX HDEL HINCRBY SADD SREM ZADD ZREM ZINCRBY ZPOPMIN ZPOPMAX \
@@ -29,8 +29,8 @@ const PARTIAL: &str = "APPEND SETRANGE SETBIT HSET HMSET HSETNX HDEL HINCRBY SAD
 
 /// A large key that is not stale.
 struct Large {
-    /// The replication offset of its last copy, which has all earlier writes.
-    copied_at: u64,
+    /// The replication offsets before and after its last copy.
+    copied: [u64; 2],
     expires_ms: u64,
 }
 
@@ -109,9 +109,10 @@ impl<'m> Mirror<'m> {
             "FLUSHALL" => self.databases.values_mut().for_each(Database::flush),
             "FLUSHDB" => self.databases.entry(self.current).or_default().flush(),
             "SWAPDB" => {
-                return Err(self
-                    .from
-                    .refused(b"PSYNC", "SWAPDB, which cannot be followed: import again with --replace"));
+                return Err(self.from.refused(
+                    b"PSYNC",
+                    "SWAPDB, which cannot be followed: remove the imported keys from the target, and start again",
+                ));
             }
             "FUNCTION" if self.selection.matching.is_some() => {}
             "FUNCTION" if arguments.is(1, "LOAD") || arguments.is(1, "DELETE") => match to.client()?.call(&command) {
@@ -142,8 +143,12 @@ impl<'m> Mirror<'m> {
                     let known = self.databases.entry(database).or_default();
                     for key in keys.iter().filter(|key| self.selection.matches(key)) {
                         match known.large.get(key) {
-                            Some(large) if offset <= large.copied_at => {}
-                            Some(large) if is_partial && large.expires_ms > wall_ms() + EXPIRY_MARGIN_MS => {
+                            Some(large) if offset <= large.copied[0] => {}
+                            Some(large)
+                                if is_partial
+                                    && offset > large.copied[1]
+                                    && large.expires_ms > wall_ms() + EXPIRY_MARGIN_MS =>
+                            {
                                 known.commands.push((key.clone(), command.clone()));
                             }
                             _ => known.spoil(key),
@@ -182,23 +187,23 @@ impl<'m> Mirror<'m> {
 
     /// Replaces keys of the target with their current values.
     fn copy(&mut self, database: u32, keys: &[Vec<u8>], to: &mut ToServer) -> Result<(), Error> {
-        let mut asked = vec![words([&b"MULTI"[..]]), words([&b"INFO"[..], b"replication"]), words([&b"TIME"[..]])];
-        asked.extend(keys.iter().flat_map(|key| [words([&b"DUMP"[..], key]), words([&b"PTTL"[..], key])]));
-        asked.push(words([&b"EXEC"[..]]));
-        let read = self.from.ask(&asked)?.pop().unwrap_or(OwnedFrame::Null);
-        let [info, time, values @ ..] = items(&read) else { return Err(self.from.refused(b"EXEC", "no replies")) };
-        let copied_at = offset_in(info).ok_or_else(|| self.from.refused(b"INFO", "no replication offset"))?;
-        let [seconds, micros] =
-            [0, 1].map(|at| items(time).get(at).and_then(|it| text(it).parse::<u64>().ok()).unwrap_or(0));
+        // This is no transaction, which a Redis that is out of memory refuses. A write in between makes its key stale again.
+        let info = || words([&b"INFO"[..], b"replication"]);
+        let reads =
+            keys.iter().flat_map(|key| [words([&b"DUMP"[..], key]), words([&b"TIME"[..]]), words([&b"PTTL"[..], key])]);
+        let read = self.from.ask(&[info()].into_iter().chain(reads).chain([info()]).collect::<Vec<_>>())?;
+        let [before, values @ .., after] = &read[..] else { return Err(self.from.refused(b"INFO", "nothing")) };
+        let copied = offset_in(before).zip(offset_in(after)).map(<[u64; 2]>::from);
+        let copied = copied.ok_or_else(|| self.from.refused(b"INFO", "no replication offset"))?;
         let own = &self.databases.entry(database).or_default().own;
         let found = keys
             .iter()
-            .zip(values.as_chunks::<2>().0)
-            .filter(|(key, [dump, _])| own.contains(*key) || *dump != OwnedFrame::Null);
+            .zip(values.as_chunks::<3>().0)
+            .filter(|(key, [dump, ..])| own.contains(*key) || *dump != OwnedFrame::Null);
         let found: Vec<_> = found.map(|(key, value)| (key, value, own.contains(key))).collect();
         let new: Vec<&[u8]> = found.iter().filter(|(.., is_own)| !is_own).map(|(key, ..)| &key[..]).collect();
         let mut are_free = to.begin(&new)?.into_iter();
-        for (key, [payload, ttl_ms], is_own) in found {
+        for (key, [payload, time, ttl_ms], is_own) in found {
             if !is_own {
                 let is_free = are_free.next() == Some(true);
                 self.note(database, key.clone(), is_free);
@@ -219,11 +224,13 @@ impl<'m> Mirror<'m> {
                 self.outcome.losses.add("keys not copied, as Dotted cannot read their dumps", shown(key));
                 continue;
             };
+            let [seconds, micros] =
+                [0, 1].map(|at| items(time).get(at).and_then(|it| text(it).parse::<u64>().ok()).unwrap_or(0));
             dump.deadline_ms =
                 u64::try_from(number(ttl_ms)).ok().map(|ttl_ms| seconds * 1_000 + micros / 1_000 + ttl_ms);
             put_dump(key, &dump, to, &mut self.outcome.losses)?;
             if bytes(payload).len() >= LARGE_BYTES && !matches!(dump.contents, Contents::ExpiringHash(_)) {
-                known.large.insert(key.clone(), Large { copied_at, expires_ms: dump.deadline_ms.unwrap_or(u64::MAX) });
+                known.large.insert(key.clone(), Large { copied, expires_ms: dump.deadline_ms.unwrap_or(u64::MAX) });
             }
         }
         // The target must have these before a command is applied to them.

@@ -270,7 +270,7 @@ const MUTANTS: &[Mutant] = &[
     },
     Mutant {
         name: "a clear takes for seen what the removal of one key had seen",
-        file: "replica/src/partition/write.rs",
+        file: "replica/src/partition/clear.rs",
         guard: "            resets.extend((!of_key",
         instead: "            seen.union(&open.record.residual);\n            resets.extend((!of_key",
         world: JOIN,
@@ -278,8 +278,8 @@ const MUTANTS: &[Mutant] = &[
     Mutant {
         name: "a removal does not say what it saw of counters",
         file: "replica/src/partition/write.rs",
-        guard: "        self.put_resets(txn, open, resets, writing)\n    }\n\n    /// Removes everything",
-        instead: "        drop(resets);\n        Ok(())\n    }\n\n    /// Removes everything",
+        guard: "        self.put_resets(txn, open, resets, writing)\n    }\n\n    /// Adds every live dot",
+        instead: "        drop(resets);\n        Ok(())\n    }\n\n    /// Adds every live dot",
         world: &[],
     },
     Mutant {

@@ -60,8 +60,8 @@ pub(super) const RULES: &[Mutant] = &[
     Mutant {
         name: "expired keys are counted",
         file: "replica/src/partition/expiry_index.rs",
-        guard: "census.expired.insert(hash_of(&key));",
-        instead: "",
+        guard: "u64::from(census.expired.insert(hash_of(&key)));",
+        instead: "0;",
         world: GUARANTEES,
     },
     Mutant {
