@@ -143,3 +143,24 @@ fn a_ttl_of_this_release_outlasts_an_append_by_the_earlier_one() {
     until_well(&[&old, &new]);
     (0..30).for_each(|n| assert_eq!(at_new.run(&format!("EXPIRETIME k{n}")), "4102444800"));
 }
+
+#[test]
+#[ignore = "needs a build of 617f1f0"]
+fn what_the_earlier_release_cannot_store_is_refused_while_it_is_a_member() {
+    let data = tempfile::tempdir().unwrap();
+    let old = serve(&released(), &data.path().join("old"), &["--name", "old"]);
+    let new = Process::serve(&data.path().join("new"), &["--name", "new", "--join", &old.peer_address()]);
+    until_well(&[&old, &new]);
+    let (mut at_old, mut at_new) = (old.client(), new.client());
+    for n in 0..30 {
+        assert_eq!(at_new.run_all(&format!("XADD x{n} 1-1 f v; XADD x{n} MAXLEN 1 2-1 f v; XLEN x{n}")), "1-1; 2-1; 1");
+        assert_eq!(at_old.run(&format!("XLEN x{n}")), "1");
+        for command in [format!("XSETID x{n} 5-1"), format!("HSETEX h{n} EX 9 FIELDS 1 f v"), format!("MOVE x{n} 1")] {
+            assert!(at_new.run(&command).starts_with("ERR "), "{command}");
+        }
+    }
+    for command in ["SELECT 1", "DOT.BUCKET SET jobs: ONESLOT"] {
+        assert!(at_new.run(command).ends_with("upgrade it first"), "{command}");
+    }
+    assert_eq!(at_new.run_all("DBSIZE; FLUSHDB; DBSIZE"), "30; OK; 0");
+}
