@@ -63,13 +63,14 @@ fn a_subscriber_of_one_node_is_told_of_all_writes_once_where_that_is_wanted() {
             expected.push(format!("key{at}{n}"));
         }
     }
-    for (node, subscriber) in nodes.iter().zip(&mut subscribers) {
+    for subscriber in &mut subscribers {
         let mut keys: Vec<String> = expected.iter().map(|_| subscriber.receive_text()).collect();
         keys.iter_mut().for_each(|message| *message = message.lines().nth(3).unwrap_or_default().to_owned());
         keys.sort();
         assert_eq!(keys, expected);
-        assert_eq!(told(std::slice::from_ref(node), std::slice::from_mut(subscriber)), [[""; 0]]);
     }
+    // A marker of one node could overtake an event of another, so none is sent before all events have arrived.
+    assert_eq!(told(&nodes, &mut subscribers), [[""; 0]; 3]);
 }
 
 /// The second of two writes to a key has seen the first alone, and what that one had replaced was taken for a sibling by the
