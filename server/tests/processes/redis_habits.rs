@@ -58,6 +58,8 @@ fn commandstats_count_calls_failures_and_refusals() {
 
 #[test]
 fn every_node_answers_as_the_sentinel_of_itself() {
+    let names = in_memory(&["--sentinel-master", "cache, jobs"]).client().run_all("SENTINEL MASTERS");
+    assert!(names.starts_with("name cache ip") && names.contains("name jobs ip"), "{names}");
     let data = tempfile::tempdir().expect("a directory");
     for node in &three_nodes(data.path()) {
         let mut client = node.client();

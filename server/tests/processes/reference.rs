@@ -99,7 +99,11 @@ fn the_reference_of_settings_is_current() {
         let name = flag.get_long().expect("every flag is long");
         let value = flag.get_value_names().filter(|_| flag.get_action().takes_values());
         let value = value.map_or_else(String::new, |names| format!(" {}", cell(&names[0])));
-        let is_live = !client.call(&["CONFIG", "SET", name, "?"]).contains("Unknown option");
+        let reply = client.call(&["CONFIG", "SET", name, "?"]);
+        // `appendonly` and `appendfsync` are accepted only if nothing has to change.
+        let is_fixed =
+            ["Unknown option", "immutable", "cannot be honoured", "'append"].iter().any(|it| reply.contains(it));
+        let is_live = !is_fixed;
         let default = flag.get_default_values().first().filter(|it| !it.is_empty());
         let default = default.map_or_else(String::new, |it| format!("`{}`", it.display()));
         let _ = writeln!(

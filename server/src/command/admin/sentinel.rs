@@ -48,7 +48,7 @@ fn sentinel(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) 
     };
     let reply = match arguments.word(1).as_str() {
         "GET-MASTER-ADDR-BY-NAME" => Reply::array([own.ip().to_string(), own.port().to_string()]),
-        "MASTERS" => Reply::Array(vec![master(&node.options.sentinel_master)]),
+        "MASTERS" => Reply::Array(node.options.sentinel_master.split(',').map(|name| master(name.trim())).collect()),
         "MASTER" => master(&arguments.text(2)),
         "SENTINELS" => Reply::Array(others),
         "MYID" => Reply::bulk(id_of(node.id)),
