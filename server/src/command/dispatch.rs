@@ -261,11 +261,13 @@ pub(crate) fn keys_of<'a>(arguments: &Arguments<'a>) -> Option<Vec<&'a [u8]>> {
     known(arguments).and_then(|command| command.keys_in(arguments)).ok()
 }
 
-/// Returns the keys of a command that may write.
-pub(crate) fn written_keys<'a>(arguments: &Arguments<'a>) -> Vec<&'a [u8]> {
+/// Returns the keys that a command may write, or `None` for a script, which may write keys that it has not declared.
+pub(crate) fn written_keys<'a>(arguments: &Arguments<'a>) -> Option<Vec<&'a [u8]>> {
     let arguments = options::inner(arguments).unwrap_or(*arguments);
-    let command = find(arguments.get(0)).filter(|command| command.has(Flags::WRITE));
-    command.and_then(|command| command.keys_in(&arguments).ok()).unwrap_or_default()
+    let Some(command) = find(arguments.get(0)).filter(|command| command.has(Flags::WRITE)) else {
+        return Some(Vec::new());
+    };
+    (command.keys != KeySpec::Scripted).then(|| command.keys_in(&arguments).unwrap_or_default())
 }
 
 /// Returns whether the command may add data, and so waits for eviction.

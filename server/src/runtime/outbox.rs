@@ -80,15 +80,17 @@ impl Outbox {
         word.set(word.get() | bit);
     }
 
-    /// Returns whether a read of any of these keys may be in flight. `keys` is called only if any read may be.
+    /// Returns whether a read of any of these keys, or with `None` of any key, may be in flight. `keys` is called only if
+    /// needed.
     #[inline]
-    pub(super) fn is_reading<'k>(&self, keys: impl FnOnce() -> Vec<&'k [u8]>) -> bool {
+    pub(super) fn is_reading<'k>(&self, keys: impl FnOnce() -> Option<Vec<&'k [u8]>>) -> bool {
         if self.under_way() == 0 {
             self.reading.iter().for_each(|word| word.set(0));
             return false;
         }
         self.reading.iter().any(|word| word.get() > 0)
-            && keys().into_iter().map(|key| self.bit_of(key)).any(|(word, bit)| word.get() & bit > 0)
+            && keys()
+                .is_none_or(|keys| keys.into_iter().map(|key| self.bit_of(key)).any(|(word, bit)| word.get() & bit > 0))
     }
 
     pub(super) fn open_slot(&self) -> SlotId {

@@ -140,3 +140,26 @@ fn a_stream_is_shown_whole_with_what_is_not_acknowledged() {
     assert_eq!(client.run("XINFO STREAM q FULL COUNT 0").matches("1-2").count(), 4, "entry, group, and pending twice");
     assert_eq!(client.run_all("XDEL q 1-3; XREAD STREAMS q +"), "1; q 1-2 c d");
 }
+
+#[test]
+fn replies_that_redis_7_0_lacks_are_those_of_later_releases() {
+    let node = crate::support::in_memory(&[]);
+    let mut client = node.client();
+    for (command, name, id) in [("XREAD", "xread", '$'), ("XREADGROUP GROUP g c", "xreadgroup", '>')] {
+        let expected =
+            format!("ERR Unbalanced '{name}' list of streams: for each stream key an ID or '{id}' must be specified.");
+        assert_eq!(client.run(&format!("{command} STREAMS a b 0")), expected);
+    }
+    client.run_all(
+        "XADD x 1-1 f v; XADD x 2-1 f v; XADD x 3-1 f v; XGROUP CREATE x g 0; XREADGROUP GROUP g c COUNT 1 STREAMS x >",
+    );
+    for (change, counters) in [
+        ("PING", "entries-read 1 lag 2"),
+        ("XDEL x 2-1", "entries-read 1 lag (nil)"),
+        ("XTRIM x MAXLEN 1", "entries-read 1 lag 1"),
+    ] {
+        let groups = client.run_all(&format!("{change}; XINFO GROUPS x"));
+        assert!(groups.ends_with(counters), "{groups}");
+    }
+    assert_eq!(client.run_all("SET s foobar; BITCOUNT s 0; BITCOUNT s -1"), "OK; 26; 4");
+}

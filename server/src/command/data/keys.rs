@@ -270,8 +270,8 @@ fn flushdb(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -
     if node.peers.all_have(Capabilities::NAMESPACES) || session.database != Namespace::default() {
         return flush(Write::ClearNamespace(session.database), arguments, session, node);
     }
-    // A node of an earlier release can only clear all databases, so the others must be empty. Only a node that was
-    // downgraded can meet keys there.
+    // A node of an earlier release can only clear all databases, so the others must be empty. They can have keys
+    // from before that node joined.
     let mut own = everywhere(session, node, &Operation::Census { with_ttls: false });
     own.retain(|request| node.view().coordinator(request.partition) == Some(node.id));
     let all = flush(Write::Clear, arguments, session, node);

@@ -127,14 +127,14 @@ fn export(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) 
                     let late = marks.late(key, keys, &node.searches).map_err(|why| failed = Some(why));
                     vec![marks.for_copy(late.unwrap_or_default()).0]
                 }
-                None if kind == CellKind::Entry && name == state::NAME => match keys.read(key, &state::last_cells()) {
-                    Ok(found) if Stream::of(&found).follows_from_entries() => return ControlFlow::Continue(()),
-                    read => vec![
-                        read.map(|it| Stream::of(&it).state.encode().0)
-                            .map_err(|why| failed = Some(why))
-                            .unwrap_or_default(),
-                    ],
-                },
+                None if kind == CellKind::Entry && name == state::NAME => {
+                    match keys.read(key, &state::last_cells()).map(|found| Stream::of(&found)) {
+                        Ok(stream) if stream.state.follows_from(stream.top) => return ControlFlow::Continue(()),
+                        read => vec![
+                            read.map(|it| it.state.encode().0).map_err(|why| failed = Some(why)).unwrap_or_default(),
+                        ],
+                    }
+                }
                 None if kind == CellKind::Deadline => ttls.clone().unwrap_or_default(),
                 None => reading::siblings(&cell.live).into_iter().rev().map(|it| it.value.into_owned()).collect(),
             };

@@ -57,7 +57,7 @@ pub(super) fn read<R: Read>(kind: u8, input: &mut Input<R>) -> Parsed<Contents> 
         })?;
         input.skip_lengths(2)?;
     }
-    let says_more = top.is_none_or(|last| state != State { last, ..State::NONE });
+    let says_more = !state.follows_from(top);
     let entries = entries.into_iter().map(|(id, fields)| (id.name(), fields));
     let notes = notes.into_cells().into_iter().map(|(name, value)| (beside_entries(&name.0), value));
     Ok(Contents::Stream(entries.chain(says_more.then(|| (state::NAME.into(), state.encode()))).chain(notes).collect()))

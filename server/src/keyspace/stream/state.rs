@@ -47,6 +47,11 @@ impl State {
         })
     }
 
+    /// Returns whether it says no more than the entries do, given the id of the last of them.
+    pub(crate) fn follows_from(self, top: Option<EntryId>) -> bool {
+        top.is_some_and(|last| self.last <= last && Self { last: EntryId::MIN, ..self } == Self::NONE)
+    }
+
     pub(crate) fn write(self, key: &[u8], keys: &mut Keys<'_, '_>) -> Result<(), Failure> {
         keys.write(key, &Write::Put(CellKind::Entry, vec![(NAME.into(), self.encode())])).map(drop)
     }
@@ -80,11 +85,6 @@ impl Stream {
             top,
             state: State { last: top.map_or(state.last, |top| top.max(state.last)), ..state },
         }
-    }
-
-    /// Returns whether the state says no more than the entries do.
-    pub(crate) fn follows_from_entries(&self) -> bool {
-        self.top.is_some_and(|last| self.state == State { last, ..State::NONE })
     }
 
     /// Returns the number of entries that were ever added.

@@ -22,10 +22,10 @@ pub(super) fn expire_field(key: &[u8], field: &[u8], at_ms: &[u8]) -> Words {
 
 /// Returns the commands that give a stream its state, after its entries. `top` is the id of the last of those.
 pub(super) fn stream_state(key: &[u8], state: State, length: u64, top: Option<EntryId>) -> Vec<Words> {
-    let last = top.map_or(state.last, |top| top.max(state.last));
-    if Some(last) == top && state.removed == 0 && state.max_deleted == EntryId::MIN {
+    if state.follows_from(top) {
         return Vec::new();
     }
+    let last = top.map_or(state.last, |top| top.max(state.last));
     let create = top.is_none().then(|| words([&b"XADD"[..], key, b"MAXLEN", b"0", b"0-1", b"", b""]));
     let [last, added, deleted] =
         [last.to_string(), length.saturating_add(state.removed).to_string(), state.max_deleted.to_string()];
