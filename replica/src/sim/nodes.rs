@@ -138,7 +138,9 @@ impl World<'_> {
 
     /// Ends a job, and handles the events that waited for it.
     pub(super) fn finish(&mut self, n: usize, result: JobResult) {
-        self.knew = self.known_before_clear(n, &Event::Due);
+        // The job may be a clear, and on a slow node it can end after the request's timeout.
+        self.knew = self.known(n);
+        self.knew.union(&self.nodes[n].told);
         let Some(outcome) = self.on_core(n, |core, now, store, actions| core.finish_job(now, result, store, actions))
         else {
             return;
