@@ -11,6 +11,7 @@ use crate::cluster::interface::Gossip;
 use crate::message::{Compared, Cursor, KeyState, Message, Ticket};
 use crate::model::place::Place;
 use crate::operation::{Operation, Read, Request, Write};
+use crate::quorum::{AckLevel, Locality, Quorum};
 
 /// The longest cell name that a node without [`Capabilities::LONG_NAMES`] is sent: with a key of 16 KiB it fits the
 /// 64 KiB that such a node's store takes as the key of a record.
@@ -68,6 +69,12 @@ impl Capabilities {
     pub const SLOT_BUCKETS: Self = Self(2_097_152);
     /// Its application keeps the state of a stream in a cell among the entries.
     pub const STREAM_STATE: Self = Self(4_194_304);
+    /// Coordinates requests with [`Locality::Zone`], and relays deltas within its zone.
+    pub const ZONES: Self = Self(8_388_608);
+    /// Reads compressed frames.
+    pub const COMPRESSED: Self = Self(16_777_216);
+    /// Answers heartbeats with echoes, and keeps an idle connection open without heartbeats.
+    pub const QUIET: Self = Self(33_554_432);
     /// All capabilities of this build.
     pub const OURS: Self = Self(
         Self::READS_WITH_DIGEST.0
@@ -92,7 +99,10 @@ impl Capabilities {
             | Self::NAMESPACES.0
             | Self::FIELD_TTLS.0
             | Self::SLOT_BUCKETS.0
-            | Self::STREAM_STATE.0,
+            | Self::STREAM_STATE.0
+            | Self::ZONES.0
+            | Self::COMPRESSED.0
+            | Self::QUIET.0,
     );
 
     /// Returns whether the set contains all of `wanted`.
@@ -114,6 +124,11 @@ impl Message {
     pub fn understood(&self, theirs: Capabilities) -> Option<Cow<'_, Self>> {
         if !theirs.has(Capabilities::LONG_NAMES) && self.longest_name() > SHORT_NAME_BYTES {
             return None;
+        }
+        if !theirs.has(Capabilities::ZONES)
+            && let Some(message) = self.without_zones()
+        {
+            return message.understood(theirs).map(|message| Cow::Owned(message.into_owned()));
         }
         let reads_a_range = |request: &Request| matches!(request.operation, Operation::Read(Read::Within { .. }));
         let looks = |request: &Request| matches!(request.operation, Operation::Read(Read::Call(_)));
@@ -157,6 +172,25 @@ impl Message {
         theirs.has(needed).then_some(Cow::Borrowed(self))
     }
 
+    /// Returns the substitute for a node that does not know zones, if the message needs one. Anti-entropy makes up for
+    /// the deltas that it does not relay.
+    fn without_zones(&self) -> Option<Self> {
+        match self {
+            Message::Relay(partition, _, changes) => {
+                Some(Message::Delta(Ticket::NOBODY, *partition, AckLevel::Memory, changes.clone()))
+            }
+            Message::Forward(ticket, request)
+            | Message::ForwardRead(ticket, request, _)
+            | Message::ForwardWrite(ticket, request)
+                if request.quorum.locality != Locality::Cluster =>
+            {
+                let quorum = Quorum { locality: Locality::Cluster, ..request.quorum };
+                Some(Message::Forward(*ticket, Request { quorum, ..request.clone() }))
+            }
+            _ => None,
+        }
+    }
+
     /// The length of the longest cell name that the receiver would look up or store.
     fn longest_name(&self) -> usize {
         fn longest<T>(items: impl IntoIterator<Item = T>, length: impl Fn(T) -> usize) -> usize {
@@ -191,9 +225,10 @@ impl Message {
                 }
             }
             Message::Fetch(_, _, _, read, _) => of_read(read),
-            Message::Delta(.., changes) | Message::DeltaFor(.., changes) | Message::DeltaWritten(.., changes) => {
-                longest(changes, |change| of_place(&change.place))
-            }
+            Message::Delta(.., changes)
+            | Message::DeltaFor(.., changes)
+            | Message::DeltaWritten(.., changes)
+            | Message::Relay(.., changes) => longest(changes, |change| of_place(&change.place)),
             Message::FetchedState(_, _, state, _) => of_state(state),
             Message::FetchedAside(_, _, Some(state)) => of_state(&state.0),
             Message::Missing(_, missing) => longest(&missing.keys, of_state),
@@ -229,7 +264,18 @@ impl Gossip {
     pub fn is_understood(&self, theirs: Capabilities) -> bool {
         match self {
             Gossip::Decided(..) => theirs.has(Capabilities::DECISIONS),
+            Gossip::Echo { .. } => theirs.has(Capabilities::QUIET),
             _ => true,
+        }
+    }
+
+    /// Returns the message to send to a node with these capabilities: this one, a substitute, or none.
+    #[must_use]
+    pub fn understood(&self, theirs: Capabilities) -> Option<Cow<'_, Self>> {
+        match self {
+            _ if self.is_understood(theirs) => Some(Cow::Borrowed(self)),
+            Gossip::Echo { digest } => Some(Cow::Owned(Gossip::Beat { digest: *digest, hears_you: true })),
+            _ => None,
         }
     }
 }

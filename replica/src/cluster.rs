@@ -10,8 +10,10 @@ pub(crate) mod interface;
 mod liveness;
 mod metadata;
 mod staging;
+mod zones;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddr;
 use std::sync::Arc;
 
 use crate::cluster::interface::{ClusterAction, Gossip};
@@ -19,7 +21,9 @@ use crate::cluster::liveness::Contact;
 use crate::cluster_metadata::Decisions;
 use crate::detector::{Detector, Health, Swim};
 use crate::id::{Actor, ClusterId, Incarnation, NodeId, PartitionId};
-use crate::layout::{LayoutChange, Member, Members, PartitionSet, Presence, View, propose};
+use crate::layout::{LayoutChange, Member, Members, PartitionSet, Presence, View};
+
+pub use liveness::FULL_MESH_NODES;
 
 /// The silence after which a node is skipped, if other nodes do not hear it either.
 pub const SILENCE_MS: u64 = 1_500;
@@ -40,6 +44,10 @@ pub struct Cluster {
     staged: Vec<LayoutChange>,
     commits_by_itself: bool,
     decisions: Decisions,
+    /// The zones that nodes have declared in `decisions`.
+    zones: BTreeMap<NodeId, String>,
+    /// The members that always get heartbeats; `None` if all do.
+    neighbours: Option<BTreeSet<NodeId>>,
 }
 
 impl Cluster {
@@ -72,6 +80,8 @@ impl Cluster {
             staged: Vec::new(),
             commits_by_itself: false,
             decisions: Decisions::default(),
+            zones: BTreeMap::new(),
+            neighbours: None,
         }
     }
 
@@ -83,8 +93,10 @@ impl Cluster {
 
     /// Sets the cluster metadata that the node has stored.
     #[must_use]
-    pub fn with_decisions(self, decisions: Decisions) -> Self {
-        Self { decisions, ..self }
+    pub fn with_decisions(mut self, decisions: Decisions) -> Self {
+        self.decisions = decisions;
+        self.follow_zones();
+        self
     }
 
     /// Commits a first layout that gives this node every partition, if it founds a cluster.
@@ -96,10 +108,10 @@ impl Cluster {
         let is_alone = self.members.cluster.0.is_some() && self.members.nodes.len() == 1;
         if is_alone
             && self.members.layouts.iter().len() == 0
-            && let Ok(first) = propose(&self.members, &[])
+            && let Ok(first) = self.propose()
         {
             self.members.commit(self.actor(), first.layout);
-            self.view = Arc::new(View::new(self.me, self.members.clone(), BTreeSet::from([self.me])));
+            self.view = Arc::new(self.view.followed_by(self.members.clone(), BTreeSet::from([self.me])));
         }
         self
     }
@@ -162,6 +174,16 @@ impl Cluster {
         }
     }
 
+    /// Changes the addresses that this node advertises.
+    pub fn set_addresses(&mut self, peer: SocketAddr, client: SocketAddr, now_ms: u64, out: &mut Vec<ClusterAction>) {
+        let Some(own) = self.members.nodes.get_mut(&self.me) else { return };
+        (own.peer_address, own.client_address, own.version) = (peer, client, own.version + 1);
+        // Another member may have had the address, and return at a new one.
+        (self.joined_in, self.changed) = (Incarnation(0), true);
+        self.connect(out);
+        self.publish(now_ms, out);
+    }
+
     fn connect(&self, out: &mut Vec<ClusterAction>) {
         for (node, member) in self.members.current().filter(|(node, _)| **node != self.me) {
             out.push(ClusterAction::Connect(*node, member.peer_address));
@@ -208,6 +230,7 @@ impl Cluster {
             let before = Arc::clone(&self.view);
             self.view = Arc::new(before.followed_by(self.members.clone(), alive));
             self.unfill_regained(&before);
+            self.choose_neighbours();
         } else if alive != self.view.alive {
             self.view = Arc::new(self.view.with_alive(alive));
         } else {

@@ -10,7 +10,7 @@ use causal::{CausalContext, DotFun, Siblings};
 use serde::{Deserialize, Serialize};
 
 use crate::digest::{hash_of, mix};
-use crate::id::{Actor, Dot};
+use crate::id::{Actor, Dot, NodeId};
 use crate::operation::ByteString;
 
 /// The maximum number of metadata names ever used. A deleted name still counts, as it keeps its causal context.
@@ -114,6 +114,27 @@ impl Decisions {
         context.insert(dot);
         let live = value.map(|value| (dot, ByteString::from(value)));
         *siblings = Siblings::from_parts(DotFun::from_iter(live), context);
+        Ok(())
+    }
+
+    /// Iterates over the values that nodes have [declared](crate::Cluster::declare) under a name.
+    pub fn declared(&self, name: &[u8]) -> impl Iterator<Item = (NodeId, &[u8])> {
+        let siblings = self.0.get(&ByteString::from(name)).into_iter();
+        siblings.flat_map(|siblings| siblings.live().iter().map(|(dot, value)| (dot.actor.node, value.0.as_slice())))
+    }
+
+    /// Replaces the value that this actor's node has written under a name. The values of other nodes stay as siblings,
+    /// so one name serves any number of nodes.
+    pub(crate) fn declare(&mut self, actor: Actor, name: &[u8], value: Option<&[u8]>) -> Result<(), Undecided> {
+        let name = ByteString::from(name);
+        let others = self.0.get(&name).into_iter().flat_map(|siblings| siblings.live().iter());
+        let others = others.filter(|(dot, _)| dot.actor.node != actor.node).map(|(dot, value)| (*dot, value.clone()));
+        let others: Vec<_> = others.collect();
+        self.decide(actor, &name.0, value)?;
+        self.0.entry(name).and_modify(|siblings| {
+            let own = siblings.live().iter().map(|(dot, value)| (*dot, value.clone()));
+            *siblings = Siblings::from_parts(own.chain(others).collect(), siblings.context().clone());
+        });
         Ok(())
     }
 

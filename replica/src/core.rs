@@ -18,6 +18,7 @@ mod streams;
 mod transaction;
 mod verify;
 mod view;
+mod zones;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -34,6 +35,7 @@ use crate::core::jobs::Jobs;
 use crate::core::previous_owners::PreviousOwners;
 use crate::core::streams::Streams;
 use crate::core::verify::Scrubbing;
+use crate::core::zones::LagProbes;
 use crate::error::StoreError;
 use crate::id::{Actor, NodeId, PARTITIONS, PartitionId};
 use crate::layout::View;
@@ -41,6 +43,7 @@ use crate::message::{Message, Ticket};
 use crate::operation::{Answer, Failure};
 use crate::partition::procedure::{NoProcedures, Procedures};
 use crate::partition::{Budget, Partition};
+use crate::quorum::Route;
 use crate::record;
 use crate::store::{Batch, BatchSeq, Edits, Store};
 
@@ -54,6 +57,7 @@ pub use interface::{
 };
 pub use jobs::{Job, JobOutcome, JobResult};
 pub use read_budget::{ReadBudget, Reservation};
+pub use zones::ZoneLag;
 
 /// A partition is compared with its other replicas once in so many ticks.
 const TICKS_PER_ROUND: u64 = 10;
@@ -78,7 +82,7 @@ pub struct Core {
     refused_to_stand_in: u64,
     /// Partitions with no reachable owner for which this node had no room to take a write.
     too_full_for: BTreeSet<PartitionId>,
-    in_place: BTreeMap<PartitionId, InPlace>,
+    in_place: BTreeMap<Route, InPlace>,
     parked: BTreeMap<PartitionId, Vec<Parked>>,
     bringing: BTreeMap<PartitionId, Vec<WriteBack>>,
     next_ticket: u64,
@@ -108,6 +112,7 @@ pub struct Core {
     handled_ms: u64,
     formers: PreviousOwners,
     logs_are_too_large: bool,
+    lag: LagProbes,
     /// The sum over the partitions. Each tick recomputes it.
     usage: Usage,
     procedures: Arc<dyn Procedures>,
@@ -172,6 +177,7 @@ impl Core {
             handled_ms: 0,
             formers,
             logs_are_too_large: false,
+            lag: LagProbes::default(),
             usage: Usage::default(),
             amnesia: false,
             procedures: Arc::new(NoProcedures),

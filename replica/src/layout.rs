@@ -10,17 +10,19 @@
 
 mod decided;
 mod members;
+mod zones;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use crate::digest::{hash_of, mix};
 use crate::id::{NodeId, PartitionId};
-use crate::quorum::{AckLevel, Need, Receipt, Verdict};
+use crate::quorum::{AckLevel, Need, Receipt, Route, Verdict};
 pub use decided::{Change as LayoutChange, Layout, Layouts, MAX_REPLICAS, Proposal, Refused};
 pub(crate) use decided::{check, equal_shares, propose};
 use members::ranked;
 pub use members::{DEFAULT_REPLICAS, Member, Members, PartitionSet, Presence};
+use zones::Zones;
 
 /// The replicas of one partition, in preference order.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -33,6 +35,8 @@ pub struct Replicas {
     pub former: Vec<NodeId>,
     /// The quorum set of each current layout.
     by_layout: Vec<ByLayout>,
+    /// The zone to which these are limited, if any.
+    zone: Option<Arc<str>>,
 }
 
 /// The quorum set of one layout.
@@ -86,7 +90,7 @@ impl Replicas {
         let mut asked = BTreeSet::new();
         filling.retain(|node| asked.insert(*node));
         let former = filled.iter().filter(|node| !seen.contains(node)).copied().collect();
-        Self { serving, filling, former, by_layout }
+        Self { serving, filling, former, by_layout, zone: None }
     }
 
     /// Iterates over the nodes that receive every write: serving and bootstrapping replicas.
@@ -246,13 +250,14 @@ pub struct View {
     /// same digest. Bootstrap progress does not affect it.
     pub placement: u64,
     replicas: Arc<[Arc<Replicas>]>,
+    zones: Zones,
 }
 
 impl View {
     /// Computes the owners of every partition. O(partitions x members log members).
     #[must_use]
     pub fn new(me: NodeId, members: Members, alive: BTreeSet<NodeId>) -> Self {
-        Self::with_replicas(me, members, alive, |_| None)
+        Self::with_replicas(me, members, alive, |_| None).with_members_located()
     }
 
     /// Returns whether this node is the only member of its cluster, and owns all data.
@@ -267,7 +272,8 @@ impl View {
     pub fn followed_by(&self, members: Members, alive: BTreeSet<NodeId>) -> Self {
         let moved = members.moved_since(&self.members);
         let as_before = |partition: PartitionId| &self.replicas[usize::from(partition.number())];
-        Self::with_replicas(self.me, members, alive, |it| (!moved.contains(it)).then(|| Arc::clone(as_before(it))))
+        let known = |it| (!moved.contains(it)).then(|| Arc::clone(as_before(it)));
+        Self { zones: self.zones.clone(), ..Self::with_replicas(self.me, members, alive, known) }.with_members_located()
     }
 
     fn with_replicas(
@@ -289,13 +295,13 @@ impl View {
         let replicas = PartitionId::all().map(place).map(shared).collect();
         let start = members.layouts.digest() ^ u64::from(members.replicas);
         let placement = current.iter().fold(start, |digest, node| mix(digest ^ hash_of(node.0.as_bytes())));
-        Self { me, members, alive, placement, replicas }
+        Self { me, members, alive, placement, replicas, zones: Zones::default() }
     }
 
     /// Returns a view with the same owners and another set of live nodes.
     #[must_use]
     pub fn with_alive(&self, alive: BTreeSet<NodeId>) -> Self {
-        Self { alive, ..self.clone() }
+        Self { alive, ..self.clone() }.with_local_replicas()
     }
 
     /// Returns the replicas of a partition.
@@ -311,8 +317,8 @@ impl View {
     }
 
     /// The destination of reads and writes: the first live owner, or else the first stand-in.
-    pub(crate) fn asked_first(&self, partition: PartitionId) -> Option<NodeId> {
-        self.coordinator(partition).or_else(|| self.stand_ins(partition).first().copied())
+    pub(crate) fn asked_first(&self, route: Route) -> Option<NodeId> {
+        self.coordinator_for(route.partition, route.locality).or_else(|| self.stand_ins_on(route).first().copied())
     }
 
     /// Returns one live stand-in for each unreachable owner, as far as there are nodes.
@@ -321,16 +327,22 @@ impl View {
     /// partition.
     #[must_use]
     pub fn stand_ins(&self, partition: PartitionId) -> Vec<NodeId> {
-        let replicas = self.replicas(partition);
+        self.stand_ins_on(partition.into())
+    }
+
+    /// As [`View::stand_ins`]. For the replicas of one zone, only nodes of that zone stand in.
+    pub(crate) fn stand_ins_on(&self, route: Route) -> Vec<NodeId> {
+        let replicas = self.on(route);
         let absent = replicas.serving.iter().filter(|node| !self.alive.contains(node)).count();
         if absent == 0 {
             return Vec::new();
         }
-        let answers = |node: &NodeId| self.alive.contains(node);
+        let is_near = |node: &NodeId| replicas.zone.as_deref().is_none_or(|zone| zone == self.zone(*node));
+        let answers = |node: &NodeId| self.alive.contains(node) && is_near(node);
         let filling = replicas.filling.iter().copied().filter(answers);
         let others = self.members.current().map(|(node, _)| *node);
         let others: Vec<NodeId> = others.filter(|node| answers(node) && !replicas.contains(*node)).collect();
-        filling.chain(ranked(&others, partition)).take(absent).collect()
+        filling.chain(ranked(&others, route.partition)).take(absent).collect()
     }
 
     /// Returns the digest that tags reports about a partition: [`placement`](Self::placement), altered if no node

@@ -85,7 +85,7 @@ pub use sim as world;
 pub use application::{Application, Ask, Next, Service, Step};
 pub use capabilities::Capabilities;
 pub use cluster::interface::{ClusterAction, Gossip};
-pub use cluster::{Cluster, SILENCE_MS};
+pub use cluster::{Cluster, FULL_MESH_NODES, SILENCE_MS};
 pub use cluster_metadata::{
     Decisions, MAX_DECISION_BYTES, MAX_DECISION_NAME_BYTES, MAX_DECISIONS, MAX_DECISIONS_BYTES, Undecided,
 };
@@ -93,7 +93,7 @@ pub use context::{Context, MAX_RUN_EVENTS};
 pub use core::{
     Action, Contents, Core, CrossCall, CrossJob, CrossJobResult, Crossed, Durability, Event, HedgeCount, HintStats,
     Job, JobOutcome, JobResult, LAST_WORDS_MS, MergeReport, Now, ReadBudget, RequestId, Reservation, RetryPolicy,
-    Settings, TICK_MS, Usage,
+    Settings, TICK_MS, Usage, ZoneLag,
 };
 pub use coverage::Sweep;
 pub use detector::HEARTBEAT_MS;
@@ -119,7 +119,7 @@ pub use operation::{
 pub use partition::procedure::{Mapped, NoProcedures, Procedures};
 pub use partition::{Keys, Locate, MergeNote, Noted, Start, VisitCell, WriteNote, introduce_anew};
 pub use placement::{MAX_CAPACITY, MAX_ZONE_BYTES, Move, Owners, Plan, Role, plan};
-pub use quorum::{AckLevel, Holder, Part, Quorum, QuorumKind, Receipt};
+pub use quorum::{AckLevel, Holder, Locality, Part, Quorum, QuorumKind, Receipt};
 pub use record::{CellState, KeyHash, LOG_KEY_BYTES, NEVER, partition_of_record};
 pub use residual::Residual;
 pub use store::{Batch, BatchSeq, MemoryStore, Store, Visit, merge_scan, prefix_end, removed_prefix};

@@ -86,9 +86,10 @@ impl Message {
             Message::Forward(_, request) | Message::ForwardRead(_, request, _) | Message::ForwardWrite(_, request) => {
                 of_request(request)
             }
-            Message::Delta(.., changes) | Message::DeltaFor(.., changes) | Message::DeltaWritten(.., changes) => {
-                changes.iter().all(Change::is_sound)
-            }
+            Message::Delta(.., changes)
+            | Message::DeltaFor(.., changes)
+            | Message::DeltaWritten(.., changes)
+            | Message::Relay(.., changes) => changes.iter().all(Change::is_sound),
             Message::FetchedState(_, _, state, _) => state.is_sound(),
             Message::FetchedAside(_, _, Some(state)) => state.0.is_sound(),
             Message::Verify(_, comparison) => match &comparison.what {
@@ -109,9 +110,10 @@ impl Message {
     #[must_use]
     pub fn parts(&self) -> usize {
         match self {
-            Message::Delta(.., changes) | Message::DeltaFor(.., changes) | Message::DeltaWritten(.., changes) => {
-                changes.len()
-            }
+            Message::Delta(.., changes)
+            | Message::DeltaFor(.., changes)
+            | Message::DeltaWritten(.., changes)
+            | Message::Relay(.., changes) => changes.len(),
             Message::Forwarded(_, _, Answer::Found(found)) => found.cells.len(),
             _ => 0,
         }
@@ -250,6 +252,8 @@ pub enum Message {
     WhoMayOwn(PartitionId),
     /// Lists the only nodes that may still act as owners, under this [`View::placement`](crate::View::placement).
     MayOwn(PartitionId, u64, Vec<NodeId>),
+    /// A delta from another zone, which the receiver applies and passes on to the named replicas. It is not acknowledged.
+    Relay(PartitionId, Vec<NodeId>, Vec<Change>),
 }
 
 /// Keys with all the events of theirs that the receiver lacks.
@@ -335,6 +339,12 @@ impl Message {
         matches!(self, Message::Missing(..) | Message::Streamed(..) | Message::Verify(..))
     }
 
+    /// Returns whether the message is a delta that no node acknowledges, so that it may wait briefly for a batch.
+    #[must_use]
+    pub fn is_asynchronous(&self) -> bool {
+        matches!(self, Message::Relay(..) | Message::Delta(Ticket::NOBODY, ..))
+    }
+
     /// Returns whether the message has low priority: bootstrap and repair traffic, and map-reduce requests.
     #[must_use]
     pub fn can_wait(&self) -> bool {
@@ -379,6 +389,7 @@ impl Message {
             | Message::Unreadable(partition)
             | Message::WhoMayOwn(partition)
             | Message::MayOwn(partition, ..)
+            | Message::Relay(partition, ..)
             | Message::Stream(partition, _)
             | Message::Streamed(partition, _) => *partition,
         }

@@ -11,6 +11,7 @@ use crate::error::StoreError;
 use crate::id::{Dot, NodeId, PartitionId, Seen};
 use crate::model::namespace::Namespace;
 use crate::model::place::{CellId, CellKind, Counts};
+use crate::quorum::Route;
 use crate::quorum::{Part, Quorum, Receipt};
 use crate::record::{self, CellState, KeyHash};
 use crate::store::prefix_end;
@@ -56,6 +57,10 @@ impl Request {
     pub fn new(partition: PartitionId, key: impl Into<Vec<u8>>, operation: Operation) -> Self {
         let (key, quorum) = (key.into(), Quorum::default());
         Self { partition, key, operation, quorum, timeout_ms: None, session: None, tells: Exposure::default() }
+    }
+
+    pub(crate) fn route(&self) -> Route {
+        Route { partition: self.partition, locality: self.quorum.locality }
     }
 }
 

@@ -26,6 +26,8 @@ use flow::Flow;
 
 /// The maximum length of a zone name.
 pub const MAX_ZONE_BYTES: usize = 64;
+/// The zone of a node that was given none.
+pub(crate) const DEFAULT_ZONE: &str = "default";
 /// The maximum capacity of a node.
 pub const MAX_CAPACITY: u32 = 1_000_000;
 
@@ -40,7 +42,7 @@ pub struct Role {
 
 impl Default for Role {
     fn default() -> Self {
-        Self { zone: "default".to_owned(), capacity: 1 }
+        Self { zone: DEFAULT_ZONE.to_owned(), capacity: 1 }
     }
 }
 

@@ -7,7 +7,7 @@
 use serde::{Deserialize, Serialize};
 use smallvec::SmallVec;
 
-use crate::id::NodeId;
+use crate::id::{NodeId, PartitionId};
 
 /// The nodes involved in one request. They rarely need an allocation.
 pub(crate) type Nodes = SmallVec<[NodeId; 5]>;
@@ -22,6 +22,7 @@ pub(crate) type Nodes = SmallVec<[NodeId; 5]>;
 /// assert_eq!(Quorum::strict(2).kind, QuorumKind::Strict);
 /// ```
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(from = "EncodedQuorum", into = "EncodedQuorum")]
 pub struct Quorum {
     /// The number of nodes that must answer a read or hold a write (R, W). The default is a majority of the owners.
     pub nodes: Option<u8>,
@@ -34,6 +35,77 @@ pub struct Quorum {
     /// Whether a read that finds differing replicas writes its result back to a quorum before it answers. No later read
     /// with an overlapping quorum then returns an older value (Attiya, Bar-Noy, Dolev 1995).
     pub write_back: bool,
+    /// The owners that coordinate the request and count towards its quorum.
+    pub locality: Locality,
+}
+
+/// The owners that coordinate a request and count towards its quorum.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+#[non_exhaustive]
+pub enum Locality {
+    /// All owners. A key has one coordinator in the cluster.
+    #[default]
+    Cluster,
+    /// The owners in the zone of the node that is asked, or in another zone if none of those is reachable. A key has one
+    /// coordinator in each zone, and the other zones receive a write asynchronously.
+    Zone,
+}
+
+/// A partition and a locality, which together determine a request's coordinator.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Route {
+    pub(crate) partition: PartitionId,
+    pub(crate) locality: Locality,
+}
+
+impl From<PartitionId> for Route {
+    fn from(partition: PartitionId) -> Self {
+        Self { partition, locality: Locality::Cluster }
+    }
+}
+
+/// The encoding of a [`Quorum`]. The locality is part of the kind, so that [`Locality::Cluster`] adds no bytes.
+#[derive(Serialize, Deserialize)]
+#[serde(rename = "Quorum")]
+struct EncodedQuorum {
+    nodes: Option<u8>,
+    owners: Option<u8>,
+    on_disk: Option<u8>,
+    kind: EncodedKind,
+    write_back: bool,
+}
+
+#[derive(Serialize, Deserialize)]
+#[serde(rename = "QuorumKind")]
+enum EncodedKind {
+    Sloppy,
+    Strict,
+    SloppyInZone,
+    StrictInZone,
+}
+
+impl From<Quorum> for EncodedQuorum {
+    fn from(Quorum { nodes, owners, on_disk, kind, write_back, locality }: Quorum) -> Self {
+        let kind = match (kind, locality) {
+            (QuorumKind::Sloppy, Locality::Cluster) => EncodedKind::Sloppy,
+            (QuorumKind::Strict, Locality::Cluster) => EncodedKind::Strict,
+            (QuorumKind::Sloppy, Locality::Zone) => EncodedKind::SloppyInZone,
+            (QuorumKind::Strict, Locality::Zone) => EncodedKind::StrictInZone,
+        };
+        Self { nodes, owners, on_disk, kind, write_back }
+    }
+}
+
+impl From<EncodedQuorum> for Quorum {
+    fn from(EncodedQuorum { nodes, owners, on_disk, kind, write_back }: EncodedQuorum) -> Self {
+        let (kind, locality) = match kind {
+            EncodedKind::Sloppy => (QuorumKind::Sloppy, Locality::Cluster),
+            EncodedKind::Strict => (QuorumKind::Strict, Locality::Cluster),
+            EncodedKind::SloppyInZone => (QuorumKind::Sloppy, Locality::Zone),
+            EncodedKind::StrictInZone => (QuorumKind::Strict, Locality::Zone),
+        };
+        Self { nodes, owners, on_disk, kind, write_back, locality }
+    }
 }
 
 /// The choice between a sloppy and a strict quorum.
@@ -69,6 +141,7 @@ impl Quorum {
             owners: self.owners.unwrap_or(0).max(owners),
             on_disk: self.on_disk.unwrap_or(0),
             write_back: self.write_back,
+            locality: self.locality,
         }
     }
 }
@@ -82,11 +155,13 @@ pub(crate) struct Need {
     /// Whether only owners count towards `on_disk`.
     pub(crate) strict: bool,
     pub(crate) write_back: bool,
+    pub(crate) locality: Locality,
 }
 
 impl Need {
     /// Any one node.
-    pub(crate) const ANYBODY: Need = Need { nodes: 1, owners: 0, on_disk: 0, strict: false, write_back: false };
+    pub(crate) const ANYBODY: Need =
+        Need { nodes: 1, owners: 0, on_disk: 0, strict: false, write_back: false, locality: Locality::Cluster };
 
     pub(crate) fn greatest(self) -> u8 {
         self.nodes.max(self.owners).max(self.on_disk)

@@ -69,8 +69,8 @@ use crate::sim::network::{Network, Packet};
 use crate::sim::scene::Stage;
 use crate::{
     Actor, Answer, BatchSeq, Callers, Capabilities, Cluster, ClusterId, Contents, Context, Core, DEFAULT_REPLICAS,
-    Decisions, Dot, Event, HEARTBEAT_MS, Incarnation, JobResult, Member, Members, MemoryStore, NoProcedures, NodeId,
-    PartitionId, PartitionSet, Procedures, Request, RequestId, TICK_MS,
+    Decisions, Dot, Event, HEARTBEAT_MS, Incarnation, JobResult, Locality, Member, Members, MemoryStore, NoProcedures,
+    NodeId, PartitionId, PartitionSet, Procedures, Request, RequestId, TICK_MS,
 };
 
 /// The configuration of a simulation run.
@@ -97,6 +97,11 @@ pub struct Plan {
     pub limits: bool,
     /// Whether a record is lost from a disk after the cluster has converged.
     pub rot: bool,
+    /// The number of zones. With several, messages between them take up to 150 ms longer, and most requests have
+    /// [`Locality::Zone`].
+    pub zones: usize,
+    /// The number of replicas.
+    pub replicas: u8,
     /// A fault scenario to repeat. Random faults are rarer then.
     pub scene: Option<Scene>,
     /// A safeguard to disable.
@@ -106,7 +111,7 @@ pub struct Plan {
 impl Plan {
     /// Returns whether the partition's owners may change.
     fn moves(&self) -> bool {
-        self.join || self.layouts || self.scene == Some(Scene::Bridge)
+        self.join || self.layouts || (self.automatic && self.zones > 1) || self.scene == Some(Scene::Bridge)
     }
 }
 
@@ -123,6 +128,8 @@ impl Default for Plan {
             upgrades: false,
             limits: false,
             rot: false,
+            zones: 1,
+            replicas: DEFAULT_REPLICAS,
             scene: None,
             sabotage: None,
         }
@@ -370,7 +377,7 @@ impl<'c> World<'c> {
         };
         let members: BTreeMap<NodeId, Member> =
             (0..world.plan.nodes).map(|n| (id(n), member(n, PartitionSet::all()))).collect();
-        let kept = Members { cluster: ClusterId(Some(id(0).0)), ..Members::new(DEFAULT_REPLICAS, members) };
+        let kept = Members { cluster: ClusterId(Some(id(0).0)), ..Members::new(world.plan.replicas, members) };
         for n in 0..world.plan.nodes {
             world.add(n, kept.clone());
         }
@@ -379,7 +386,7 @@ impl<'c> World<'c> {
         world.at(world.plan.troubled_ms, What::Heal);
         if world.plan.layouts {
             world.at(700, What::Layout);
-        } else if world.plan.moves() && !world.plan.join {
+        } else if world.plan.scene == Some(Scene::Bridge) && !world.plan.join {
             // A final commit replaces any sibling layouts that the scene leaves.
             world.at(world.plan.troubled_ms + 5_000, What::Layout);
         }
@@ -540,7 +547,10 @@ impl<'c> World<'c> {
         }
         self.next_request += 1;
         let id = RequestId(self.next_request);
-        let request = self.clients.next(id, &mut self.dice, partition());
+        let mut request = self.clients.next(id, &mut self.dice, partition());
+        if self.plan.zones > 1 && self.dice.percent(70) {
+            request.quorum.locality = Locality::Zone;
+        }
         self.majorities.asked(id, &request);
         self.requests.insert(id, request);
         let node = self.dice.below(self.nodes.len());

@@ -6,13 +6,15 @@ mod resolve;
 mod settings;
 pub mod sources;
 pub(crate) mod units;
+pub(crate) mod zones;
 
 use std::ffi::OsStr;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 
 use clap::builder::{BoolishValueParser, NonEmptyStringValueParser, StringValueParser, TypedValueParser};
-use clap::{Args, ValueEnum};
+use clap::{ArgAction, Args, ValueEnum};
+use replica::Locality;
 
 use crate::config::notify_flags::Flags;
 use crate::config::sources::InForce;
@@ -25,6 +27,7 @@ use crate::storage::engine::EngineKind;
 
 pub use resolve::Bind;
 pub use settings::{Config, Setting};
+pub use zones::Seeds;
 
 /// The longest key, channel, consumer group or consumer. Members and fields may be as long as values.
 pub const MAX_NAME_BYTES: u64 = 16 * 1024;
@@ -176,8 +179,12 @@ pub struct ServeOptions {
     /// TLS settings for client connections and links between nodes.
     #[command(flatten)]
     pub tls: TlsOptions,
-    /// Join the cluster of the node at this peer address. A new node resolves and dials it for ten seconds, then exits.
-    #[arg(long, value_name = "HOST:PEER-PORT", value_parser = Place::with_port)]
+    /// All addresses of --join.
+    #[command(flatten)]
+    pub seeds: Seeds,
+    /// Join the cluster of the nodes at these peer addresses, separated by commas. A new node tries for ten seconds, then
+    /// exits. A member resolves and dials them whenever another member is unreachable.
+    #[arg(long, value_name = "HOST:PEER-PORT", value_parser = Place::with_port, action = ArgAction::Append, value_delimiter = ',')]
     pub join: Option<Place>,
     /// The host, and optionally the client port, that this node advertises to clients and other nodes. Set it if the
     /// listen address is not reachable as written (0.0.0.0, a container).
@@ -230,6 +237,18 @@ pub struct ServeOptions {
     /// The number of replicas of each partition. Only the first node of a cluster sets it.
     #[arg(long, default_value_t = replica::DEFAULT_REPLICAS, value_parser = clap::value_parser!(u8).range(1..=9))]
     pub replicas: u8,
+    /// Keep this many replicas of each partition in every zone, in place of --replicas, while placement is automatic.
+    /// Only the first node of a cluster sets it.
+    #[arg(long, value_name = "REPLICAS", value_parser = clap::value_parser!(u8).range(1..=9), conflicts_with = "replicas")]
+    pub replicas_per_zone: Option<u8>,
+    /// The node's zone, such as a region or a data centre. Replicas are spread over zones [default: the zone it was last
+    /// given, or else that of its role in the layout].
+    #[arg(long, value_name = "NAME", value_parser = zones::zone())]
+    pub zone: Option<String>,
+    /// cluster: a key has one coordinator, and quorums count all its owners. zone: the owners in this node's zone
+    /// coordinate and form the quorums, and other zones receive writes asynchronously.
+    #[arg(long, default_value = "cluster", ignore_case = true, value_parser = zones::locality())]
+    pub locality: Locality,
     /// Keep all keys in one slot, like a standalone Redis. Scripts, transactions and moves between keys can then use
     /// any keys, but one core of each owner does all the work. The first node of a cluster sets this permanently.
     #[arg(long)]
@@ -363,6 +382,9 @@ pub struct ServeOptions {
     /// Allow DOT.FAULT to cut and heal this node's links. For demos and tests only.
     #[arg(long)]
     pub faults: bool,
+    /// With --faults: delay every message to another zone by this many milliseconds.
+    #[arg(long, default_value_t = 0, value_name = "MS", requires = "faults", value_parser = MILLISECONDS.within(0..=60_000))]
+    pub zone_delay_ms: u64,
     /// Shut down when standard input closes, so that the node does not outlive its parent process.
     #[arg(long, hide = true)]
     pub stop_with_parent: bool,
@@ -380,6 +402,17 @@ impl ServeOptions {
     #[must_use]
     pub fn engine(&self) -> EngineKind {
         if self.in_memory { EngineKind::Memory } else { self.engine }
+    }
+
+    /// Iterates over the addresses of `--join`.
+    pub(crate) fn seeds(&self) -> impl Iterator<Item = &Place> {
+        self.join.iter().flat_map(|first| std::iter::once(first).chain(self.seeds.0.iter().skip(1)))
+    }
+
+    /// Returns the address that is advertised to other nodes, if its host is a name.
+    pub(crate) fn advertised_name(&self, peer_port: u16) -> Option<Place> {
+        let place = self.peer_advertise.as_ref().or(self.advertise.as_ref())?;
+        place.host().parse::<IpAddr>().is_err().then(|| place.at_port(peer_port))
     }
 
     /// Returns whether the node keeps nothing on disk.

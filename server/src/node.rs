@@ -11,6 +11,7 @@ mod notify;
 pub(crate) mod publish;
 pub(crate) mod ready;
 pub(crate) mod tasks;
+pub(crate) mod zones;
 
 use std::fs::File;
 use std::net::{IpAddr, SocketAddr};
@@ -148,6 +149,9 @@ pub struct Node {
     pub(crate) has_orphans: AtomicBool,
     /// Whether it is the only member of its cluster.
     pub(crate) is_standalone: AtomicBool,
+    /// Whether another member has been reachable since the start.
+    pub(crate) has_met_member: AtomicBool,
+    pub(crate) zone_lags: zones::ZoneLags,
     pub(crate) cross_slot: CrossSlotUse,
     pub(crate) memory: Memory,
     pub(crate) inboxes: Vec<UnboundedSender<ToWorker>>,
@@ -185,6 +189,11 @@ impl Node {
     #[must_use]
     pub fn view(&self) -> Arc<View> {
         Arc::clone(&self.view.read().unwrap_or_else(PoisonError::into_inner))
+    }
+
+    /// Returns the address that this node advertises to its peers.
+    pub(crate) fn peer_address(&self) -> SocketAddr {
+        self.view().members.nodes.get(&self.id).map_or(self.options.listen, |own| own.peer_address)
     }
 
     /// Returns whether an owner of the partition is reachable.
@@ -259,10 +268,14 @@ impl Node {
         for action in actions {
             match action {
                 // Do not undo the notice that this node is leaving.
-                ClusterAction::Send(_, Gossip::Beat { hears_you: true, .. }) if self.drain.is_leaving() => {}
+                ClusterAction::Send(_, Gossip::Beat { hears_you: true, .. } | Gossip::Echo { .. })
+                    if self.drain.is_leaving() => {}
                 ClusterAction::Send(to, gossip) => self.peers.send(to, &PeerFrame::Gossip(gossip)),
                 ClusterAction::Connect(node, address) => self.peers.connect(node, address, self.now_ms()),
-                ClusterAction::View(view) => self.publish_view(view, cluster.decisions()),
+                ClusterAction::View(view) => {
+                    self.peers.classify(&cluster);
+                    self.publish_view(view, cluster.decisions());
+                }
                 ClusterAction::Reincarnate(incarnation) => self.reincarnate(Some(incarnation)),
                 ClusterAction::SharedOut(plan) => tracing::info!(
                     "placement is automatic: committed a layout in which each of {} members owns up to {} partitions",
@@ -352,6 +365,7 @@ impl Node {
         if before.is_alone() && !view.is_alone() {
             self.warn_of_cross_slot_use();
         }
+        self.has_met_member.fetch_or(view.alive.len() > 1, Ordering::Relaxed);
         self.log_reachability(&before, &view);
         self.tracking.own_others(self.id, &before, &view);
         self.tell_all(&Event::View(view));

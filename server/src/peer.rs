@@ -2,6 +2,7 @@
 //! the others dialled.
 
 mod after_send;
+mod batch;
 mod counters;
 pub(crate) mod credit;
 pub mod fault;
@@ -13,13 +14,14 @@ pub(crate) mod transit;
 mod turn;
 mod warnings;
 
+use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Mutex, PoisonError, RwLock};
 use std::time::Duration;
 
-use replica::{Callers, Message, NodeId, REFUSED_MS, SILENCE_MS};
+use replica::{Callers, Cluster, FULL_MESH_NODES, Message, NodeId, REFUSED_MS, SILENCE_MS, View};
 use socket2::{SockRef, TcpKeepalive};
 use tokio::net::TcpStream;
 use tokio::sync::Semaphore;
@@ -63,11 +65,15 @@ pub(crate) const SILENT_TIME: Duration = Duration::from_millis(MISSED_HEARTBEATS
 /// The TCP user timeout. A peer that lost power sends nothing, and the kernel would retransmit to it for minutes.
 const VANISHED_TIME: Duration = Duration::from_millis(4 * SILENCE_MS);
 
+/// The keepalive time in a large cluster, most of whose connections are idle.
+const QUIET_KEEPALIVE_TIME: Duration = Duration::from_secs(600);
+
 /// Sets the socket options of all peer connections.
-pub(crate) fn tune(stream: &TcpStream) -> std::io::Result<()> {
+pub(crate) fn tune(stream: &TcpStream, view: &View) -> std::io::Result<()> {
+    let idle = if view.members.current().count() > FULL_MESH_NODES { QUIET_KEEPALIVE_TIME } else { HEARTBEAT_TIME };
     stream.set_nodelay(true)?;
     let socket = SockRef::from(stream);
-    socket.set_tcp_keepalive(&TcpKeepalive::new().with_time(HEARTBEAT_TIME).with_interval(HEARTBEAT_TIME))?;
+    socket.set_tcp_keepalive(&TcpKeepalive::new().with_time(idle).with_interval(HEARTBEAT_TIME))?;
     #[cfg(target_os = "linux")]
     socket.set_tcp_user_timeout(Some(VANISHED_TIME))?;
     Ok(())
@@ -100,6 +106,8 @@ pub struct Peers {
     pub(crate) faults: RwLock<Faults>,
     faults_set: Mutex<HashMap<u64, usize>>,
     chance: AtomicU64,
+    /// The injected delay of frames to other zones.
+    zone_delay: Duration,
     /// Set if this node has dialled itself under another address and the dialler has not noticed yet.
     pub(crate) met_itself: AtomicBool,
     /// The peers that object to this node's membership.
@@ -112,7 +120,7 @@ pub struct Peers {
 }
 
 impl Peers {
-    pub(crate) fn new(me: NodeId, wanted: UnboundedSender<(NodeId, SocketAddr)>) -> Self {
+    pub(crate) fn new(me: NodeId, wanted: UnboundedSender<(NodeId, SocketAddr)>, zone_delay: Duration) -> Self {
         Self {
             me,
             counters: Counters::default(),
@@ -123,6 +131,7 @@ impl Peers {
             faults: RwLock::default(),
             faults_set: Mutex::default(),
             chance: AtomicU64::new(1),
+            zone_delay,
             met_itself: AtomicBool::new(false),
             objectors: Mutex::default(),
             complaints: Complaints::default(),
@@ -152,6 +161,14 @@ impl Peers {
         let links = self.links.read().unwrap_or_else(PoisonError::into_inner);
         if links.get(&node).is_none_or(|link| link.address != address) {
             let _ = self.wanted.send((node, address));
+        }
+    }
+
+    /// Tells each link whether it leads to another zone, and whether it may go quiet.
+    pub(crate) fn classify(&self, cluster: &Cluster) {
+        for (node, link) in self.links.read().unwrap_or_else(PoisonError::into_inner).iter() {
+            let (is_remote, may_be_quiet) = (cluster.view().is_remote(*node), !cluster.is_neighbour(*node));
+            Lane::ALL.into_iter().for_each(|lane| link.lane(lane).classify(is_remote, may_be_quiet));
         }
     }
 
@@ -204,10 +221,16 @@ impl Peers {
         let links = self.links.read().unwrap_or_else(PoisonError::into_inner);
         let Some(link) = links.get(&to) else { return };
         // Without a connection the peer's capabilities are unknown, and nothing is sent.
-        if !matches!(frame, PeerFrame::Gossip(gossip) if !gossip.is_understood(link.requests.capabilities())) {
-            let is_gossip = matches!(frame, PeerFrame::Gossip(_));
-            self.put(to, &link.requests, Outgoing { bytes: encode(frame), is_gossip, ..Outgoing::default() }, delay);
-        }
+        let bytes = match frame {
+            PeerFrame::Gossip(gossip) => match gossip.understood(link.requests.capabilities()) {
+                Some(Cow::Borrowed(_)) => encode(frame),
+                Some(Cow::Owned(substitute)) => encode(&PeerFrame::Gossip(substitute)),
+                None => return,
+            },
+            _ => encode(frame),
+        };
+        let is_gossip = matches!(frame, PeerFrame::Gossip(_));
+        self.put(to, &link.requests, Outgoing { bytes, is_gossip, ..Outgoing::default() }, delay);
     }
 
     fn enqueue_messages<'m>(&self, to: NodeId, messages: impl ExactSizeIterator<Item = &'m Message>, delay: Duration) {
@@ -226,7 +249,7 @@ impl Peers {
         if len > FRAME_BYTES {
             // The peer would close the link at every attempt.
             tracing::error!("a message of {len} bytes to {to} is over the limit of {FRAME_BYTES} and was not sent");
-        } else if !lane.send(frame, delay) {
+        } else if !lane.send(frame, if lane.is_remote() { delay + self.zone_delay } else { delay }) {
             self.counters.dropped_full();
         }
     }

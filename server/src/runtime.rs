@@ -2,6 +2,7 @@
 
 pub mod connection;
 pub(crate) mod dial;
+pub(crate) mod discover;
 pub(crate) mod listen;
 pub mod outbox;
 mod throttle;

@@ -13,6 +13,7 @@
 
 mod control;
 mod procedures;
+pub mod traffic;
 mod workload;
 
 pub use control::run_last_writer_wins;

@@ -71,7 +71,8 @@ impl Clients for Workload {
         let kind = if dice.percent(30) { QuorumKind::Strict } else { QuorumKind::Sloppy };
         let owners = if dice.percent(20) { number(dice) } else { None };
         let on_disk = if dice.percent(20) { number(dice) } else { None };
-        let any = Quorum { nodes: number(dice), owners, on_disk, kind, write_back: dice.percent(20) };
+        let any =
+            Quorum { nodes: number(dice), owners, on_disk, kind, write_back: dice.percent(20), ..Quorum::default() };
         // What a majority of owners has taken, a majority has to show.
         let majority = Quorum { kind: QuorumKind::Strict, ..Quorum::default() };
         let quorum = if dice.percent(25) { majority } else { any };

@@ -17,7 +17,7 @@ const USAGE: &str = "usage: cargo xtask TASK
   long [FILTER]  run the long tier of tests, or those of its #[ignore] tests whose names contain FILTER";
 
 /// The simulator's runs: about a thousand seeds of 60 virtual seconds, and a hundred near the limits of lengths.
-const SIMULATIONS: [&str; 8] = [
+const SIMULATIONS: [&str; 11] = [
     "--seeds 184 --seconds 60 --nodes 5",
     "--seeds 184 --seconds 60 --join",
     "--seeds 184 --seconds 60 --rot",
@@ -25,6 +25,9 @@ const SIMULATIONS: [&str; 8] = [
     "--seeds 184 --seconds 60 --nodes 5 --upgrades",
     "--seeds 80 --seconds 60 --nodes 5 --layouts",
     "--seeds 60 --nodes 4 --join --automatic",
+    "--seeds 100 --seconds 60 --nodes 4 --zones 2 --replicas 4 --calm 60",
+    "--seeds 60 --seconds 60 --nodes 5 --zones 2 --upgrades --calm 60",
+    "--seeds 40 --seconds 30 --nodes 6 --zones 3 --automatic --join --calm 60",
     "--seeds 100 --limits --calm 30",
 ];
 

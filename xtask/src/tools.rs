@@ -19,6 +19,7 @@ pub(crate) fn install_for_tests() -> Outcome {
     apt(&[
         ("redis-server --version", "redis-server"),
         ("chromium --version", "chromium"),
+        ("ip -V", "iproute2"),
         ("ruby -rsidekiq -e0", "ruby-sidekiq"),
         ("npm --version", "npm"),
         ("python3 -m ensurepip --version", "python3-venv"),
@@ -28,7 +29,7 @@ pub(crate) fn install_for_tests() -> Outcome {
         run(&mut command("python3 -m venv target/tools/python"))?;
     }
     run(&mut command(
-        "pip install --quiet redis celery rq dramatiq huey limits django channels-redis schemathesis playwright",
+        "pip install --quiet redis celery rq dramatiq huey limits django channels-redis schemathesis playwright pyyaml",
     ))?;
     if !succeeds("valkey-server --version") {
         run(command("micromamba create --quiet --yes --channel conda-forge valkey-server>=9 --prefix")

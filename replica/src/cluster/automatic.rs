@@ -5,12 +5,13 @@
 //! is not elected and need not be unique: two claimants leave sibling layouts, as two operators do, and both derive the
 //! same plan from those.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use crate::cluster::Cluster;
 use crate::cluster::interface::ClusterAction;
 use crate::id::NodeId;
 use crate::layout::{Layout, PartitionSet, equal_shares};
+use crate::placement::Role;
 
 impl Cluster {
     /// Enables automatic layouts, which give joining nodes their exact share with the fewest moves.
@@ -26,7 +27,8 @@ impl Cluster {
     pub(super) fn commit_equal_shares(&mut self, now_ms: u64, out: &mut Vec<ClusterAction>) {
         if self.commits_by_itself && self.members.layouts.are_automatic() && self.is_claimant() && self.is_layout_due()
         {
-            let (layout, plan) = equal_shares(&self.members);
+            let (roles, replicas) = self.automatic_roles();
+            let (layout, plan) = equal_shares(&self.members, roles, replicas);
             out.push(ClusterAction::SharedOut(Box::new(plan)));
             self.live_by(layout, now_ms, out);
         }
@@ -50,11 +52,17 @@ impl Cluster {
             return false;
         }
         let mut layouts = members.layouts.iter().map(|(_, layout)| layout);
-        let Some(first) = layouts.next() else { return current.len() > usize::from(members.replicas) };
-        let bearers: BTreeSet<NodeId> = first.roles.keys().filter_map(|node| members.successor(*node)).collect();
+        let (roles, replicas) = self.automatic_roles();
+        let Some(first) = layouts.next() else {
+            return current.len() > usize::from(members.replicas)
+                || (current.len() > 1 && replicas != members.replicas);
+        };
+        let heir = |node: &NodeId| if current.contains(node) { Some(*node) } else { members.successor(*node) };
+        let bearers: BTreeMap<NodeId, Role> =
+            first.roles.iter().filter_map(|(node, role)| Some((heir(node)?, role.clone()))).collect();
         // Two claimants that cannot hear each other would replace each other's equal siblings forever.
         let is_to_go = |sibling: &Layout| sibling != first || self.view.alive == current;
-        bearers != current || first.roles.len() != current.len() || layouts.any(is_to_go)
+        bearers != roles || first.replicas != replicas || first.roles.len() != current.len() || layouts.any(is_to_go)
     }
 }
 

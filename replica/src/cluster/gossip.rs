@@ -17,18 +17,12 @@ impl Cluster {
         self.heard(from, now_ms, out);
         match gossip {
             Gossip::Beat { digest, hears_you } => {
-                // If this node stalled, a peer that did not hear it is no evidence of a failed link.
-                let counts = hears_you || !self.health.is_bad(now_ms);
-                let contact = self.contacts.get_mut(&from).filter(|contact| contact.hears_me != hears_you && counts);
-                if let Some(contact) = contact {
-                    contact.hears_me = hears_you;
-                    self.publish(now_ms, out);
-                }
-                if digest != self.digest() {
-                    out.push(ClusterAction::Send(from, Gossip::List(Box::new(self.members.clone()))));
-                    self.send_metadata(from, out);
+                self.on_beat(from, (digest, hears_you), now_ms, out);
+                if !self.watches(from) {
+                    out.push(ClusterAction::Send(from, Gossip::Echo { digest: self.digest() }));
                 }
             }
+            Gossip::Echo { digest } => self.on_beat(from, (digest, true), now_ms, out),
             Gossip::List(mut list) => {
                 // A node that hears of a later incarnation of itself must step past it, so third parties may not use up
                 // the range.
@@ -43,10 +37,37 @@ impl Cluster {
             Gossip::Detector(word) => self.detect(out, |detector, out| detector.hear(&word, now_ms, out)),
             Gossip::Decided(cluster, decisions) => {
                 if self.members.cluster.may_meet(cluster) && self.decisions.merge(&decisions) {
-                    self.publish_metadata(out);
+                    match self.neighbours {
+                        None => self.publish_metadata(out),
+                        Some(_) => self.apply_metadata(out),
+                    }
                 }
             }
         }
+    }
+
+    fn on_beat(&mut self, from: NodeId, (digest, hears_you): (u64, bool), now_ms: u64, out: &mut Vec<ClusterAction>) {
+        // If this node stalled, a peer that did not hear it is no evidence of a failed link.
+        let counts = hears_you || !self.health.is_bad(now_ms);
+        let contact = self.contacts.get_mut(&from).filter(|contact| contact.hears_me != hears_you && counts);
+        if let Some(contact) = contact {
+            contact.hears_me = hears_you;
+            self.publish(now_ms, out);
+        }
+        if digest != self.digest() {
+            self.send_list(from, out);
+            if self.zones.is_empty() {
+                self.send_metadata(from, out);
+            }
+        }
+    }
+
+    /// Sends the member list. Declared zones go first, so that no layout is planned without them.
+    pub(super) fn send_list(&self, to: NodeId, out: &mut Vec<ClusterAction>) {
+        if !self.zones.is_empty() {
+            self.send_metadata(to, out);
+        }
+        out.push(ClusterAction::Send(to, Gossip::List(Box::new(self.members.clone()))));
     }
 
     /// Removes entries that claim to replace a node that is alive here, and returns one such node. Otherwise any
@@ -103,7 +124,10 @@ impl Cluster {
             self.changed = true;
             self.connect(out);
             self.publish(now_ms, out);
-            self.tell_all(out);
+            // In a large cluster, news of other nodes spreads by the digests in heartbeats.
+            if self.neighbours.is_none() {
+                self.tell_all(out);
+            }
             self.commit_equal_shares(now_ms, out);
         }
     }

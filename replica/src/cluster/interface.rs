@@ -29,6 +29,11 @@ pub enum Gossip {
     Detector(Vec<u8>),
     /// The sender's cluster metadata.
     Decided(ClusterId, Box<Decisions>),
+    /// The answer to a heartbeat, from a node that sends the receiver none of its own. It needs no answer.
+    Echo {
+        /// The digest of the sender's member list and metadata.
+        digest: u64,
+    },
 }
 
 impl Gossip {

@@ -1,10 +1,17 @@
 //! Heartbeats: a node counts as alive while it and this node hear each other.
+//!
+//! In a large cluster a node *watches* only its neighbours, and members whose state is in doubt. The others count as alive
+//! until their connection closes or the failure detector suspects them.
+
+use std::collections::BTreeSet;
 
 use crate::cluster::interface::{ClusterAction, Gossip};
 use crate::cluster::{Cluster, SILENCE_MS};
 use crate::detector::{Detector, Opinion, Word};
-use crate::id::NodeId;
+use crate::id::{NodeId, PartitionId};
 
+/// Up to this many members, every node watches all others.
+pub const FULL_MESH_NODES: usize = 16;
 /// The silence after which a node is skipped although others hear it: the link has failed.
 const LINK_SILENCE_MS: u64 = 2_500;
 
@@ -19,7 +26,7 @@ impl Cluster {
     /// Handles a new connection to a node, which may not know this one yet.
     pub fn linked(&mut self, node: NodeId, now_ms: u64, out: &mut Vec<ClusterAction>) {
         out.push(ClusterAction::Send(node, self.beat(node, now_ms)));
-        out.push(ClusterAction::Send(node, Gossip::List(Box::new(self.members.clone()))));
+        self.send_list(node, out);
     }
 
     /// Records that a message of any kind has arrived from a node.
@@ -34,7 +41,7 @@ impl Cluster {
         // A removed or replaced node gets the list only when its digest differs, not on every message.
         let counts = || self.members.current().any(|(node, _)| *node == from);
         if before.is_none() || (hears_me && !self.view.alive.contains(&from) && counts()) {
-            out.push(ClusterAction::Send(from, Gossip::List(Box::new(self.members.clone()))));
+            self.send_list(from, out);
             self.publish(now_ms, out);
         }
     }
@@ -71,17 +78,50 @@ impl Cluster {
         for contact in self.contacts.values_mut() {
             contact.heard_at_ms = (contact.heard_at_ms + deaf_ms).min(now_ms);
         }
+        let unwatched: Vec<NodeId> = self.contacts.keys().copied().filter(|node| !self.watches(*node)).collect();
+        for node in unwatched {
+            self.contacts.entry(node).and_modify(|contact| contact.heard_at_ms = now_ms);
+        }
         let stretch_percent = self.health.stretch_percent();
         self.detect(out, |detector, out| detector.tick(now_ms, stretch_percent, out));
         self.publish(now_ms, out);
         self.commit_equal_shares(now_ms, out);
-        for (node, _) in self.members.current().filter(|(node, _)| **node != self.me) {
-            out.push(ClusterAction::Send(*node, self.beat(*node, now_ms)));
+        let digest = self.digest();
+        for (node, _) in self.members.current().filter(|(node, _)| **node != self.me && self.watches(**node)) {
+            out.push(ClusterAction::Send(*node, Gossip::Beat { digest, hears_you: self.hears(*node, now_ms) }));
         }
     }
 
+    /// Returns whether a member always gets this node's heartbeats. In a large cluster only those do that share a
+    /// partition with it, and the two that are next to it in the order of ids.
+    #[must_use]
+    pub fn is_neighbour(&self, node: NodeId) -> bool {
+        self.neighbours.as_ref().is_none_or(|neighbours| neighbours.contains(&node))
+    }
+
+    pub(super) fn watches(&self, node: NodeId) -> bool {
+        self.is_neighbour(node) || !self.view.alive.contains(&node) || self.detector.opinion(node) != Opinion::Alive
+    }
+
+    pub(super) fn choose_neighbours(&mut self) {
+        let ring: Vec<NodeId> = self.members.current().map(|(node, _)| *node).collect();
+        self.neighbours = ring.binary_search(&self.me).ok().filter(|_| ring.len() > FULL_MESH_NODES).map(|at| {
+            let mut neighbours = BTreeSet::from([1, ring.len() - 1].map(|step| ring[(at + step) % ring.len()]));
+            for replicas in PartitionId::all().map(|partition| self.view.replicas(partition)) {
+                let holders = || replicas.all().chain(replicas.former.iter().copied());
+                if holders().any(|node| node == self.me) {
+                    neighbours.extend(holders());
+                }
+            }
+            neighbours
+        });
+    }
+
+    fn hears(&self, node: NodeId, now_ms: u64) -> bool {
+        self.contacts.get(&node).is_some_and(|contact| self.is_heard(node, *contact, now_ms))
+    }
+
     fn beat(&self, to: NodeId, now_ms: u64) -> Gossip {
-        let hears_you = self.contacts.get(&to).is_some_and(|contact| self.is_heard(to, *contact, now_ms));
-        Gossip::Beat { digest: self.digest(), hears_you }
+        Gossip::Beat { digest: self.digest(), hears_you: self.hears(to, now_ms) }
     }
 }

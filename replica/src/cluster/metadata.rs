@@ -24,8 +24,32 @@ impl Cluster {
         Ok(())
     }
 
-    pub(super) fn publish_metadata(&self, out: &mut Vec<ClusterAction>) {
+    /// Sets or deletes this node's own value under a name, beside those of the other nodes. See [`Decisions::declared`].
+    ///
+    /// # Errors
+    /// [`Undecided`] if a size limit would be exceeded.
+    pub fn declare(
+        &mut self,
+        name: &[u8],
+        value: Option<&[u8]>,
+        out: &mut Vec<ClusterAction>,
+    ) -> Result<(), Undecided> {
+        if !self.decisions.declared(name).filter(|(node, _)| *node == self.me).map(|(_, own)| own).eq(value) {
+            self.decisions.declare(self.actor(), name, value)?;
+            self.publish_metadata(out);
+        }
+        Ok(())
+    }
+
+    pub(super) fn apply_metadata(&mut self, out: &mut Vec<ClusterAction>) {
         out.push(ClusterAction::Decided(Arc::new(self.decisions.clone())));
+        if self.follow_zones() {
+            out.push(ClusterAction::View(Arc::clone(&self.view)));
+        }
+    }
+
+    pub(super) fn publish_metadata(&mut self, out: &mut Vec<ClusterAction>) {
+        self.apply_metadata(out);
         for node in self.view.alive.iter().filter(|node| **node != self.me) {
             self.send_metadata(*node, out);
         }

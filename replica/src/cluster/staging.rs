@@ -4,6 +4,7 @@ use crate::cluster::Cluster;
 use crate::cluster::interface::ClusterAction;
 use crate::id::NodeId;
 use crate::layout::{Layout, LayoutChange, Proposal, Refused, check, propose};
+use crate::placement::{DEFAULT_ZONE, Role};
 
 impl Cluster {
     /// Returns the changes staged on this node. They do not survive a restart.
@@ -40,7 +41,12 @@ impl Cluster {
     pub fn propose(&self) -> Result<Proposal, Refused> {
         // Check again: a node staged for removal may have returned.
         self.staged.iter().try_for_each(|change| check(change, &self.members, &self.view.alive))?;
-        let mut proposal = propose(&self.members, &self.staged)?;
+        // A role in the default zone takes the zone that its node has declared.
+        let located = self.members.decided().into_iter().filter_map(|(node, role)| {
+            let zone = self.zones.get(&node).filter(|zone| role.zone == DEFAULT_ZONE && **zone != role.zone)?;
+            Some(LayoutChange::Role(node, Role { zone: zone.clone(), ..role }))
+        });
+        let mut proposal = propose(&self.members, &located.chain(self.staged.iter().cloned()).collect::<Vec<_>>())?;
         let silent = |node: &NodeId| self.members.nodes.get(node).filter(|_| !self.view.alive.contains(node));
         proposal.plan.violations.extend(self.staged.iter().filter_map(|change| match change {
             LayoutChange::Leave(node) => Some(format!(

@@ -27,6 +27,7 @@ impl Core {
             return;
         }
         self.ask_after_formers(step, &view, partition);
+        self.probe_lag(&view, partition, Some(step.now.mono_ms));
         let Some(slot) = self.partitions[usize::from(number)].as_mut() else { return };
         slot.age(step.now.mono_ms);
         let me = self.me.node;
@@ -169,12 +170,14 @@ impl Core {
         clock: Context,
     ) {
         let Some(view) = self.view.clone() else { return };
+        let waits_for_relay = self.leaves_pull_to_relay(&view, partition, from);
         let Some(slot) = self.partitions[usize::from(partition.number())].as_mut() else { return };
         if slot.roster.gone.contains_key(&from) {
             return;
         }
         let behind = !slot.clock().has_all_of(&clock);
         slot.hear(from, clock, note, step.now.wall_ms);
+        self.probe_lag(&view, partition, None);
         let says_that_it_does_not_serve = note.placement == view.placement_of(partition) && !note.serves;
         if says_that_it_does_not_serve {
             self.forget_former(step, partition, from);
@@ -184,7 +187,7 @@ impl Core {
         if note.ask {
             self.tell(step, &view, partition, from, false);
         }
-        if behind && idle && view.replicas(partition).contains(self.me.node) {
+        if behind && idle && !waits_for_relay && view.replicas(partition).contains(self.me.node) {
             self.pull(step, partition, from);
         }
         self.quietly(step, partition, |p, txn| p.advance_stability(txn));
@@ -265,6 +268,9 @@ impl Core {
             // Report the new clock at once: the peer may be waiting for it.
             if let Some(view) = self.view.clone() {
                 self.tell(step, &view, partition, from, false);
+                if view.is_remote(from) {
+                    self.tell_own_zone(step, &view, partition);
+                }
             }
             self.settle_ownership(step, partition);
         }

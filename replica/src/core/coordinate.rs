@@ -10,7 +10,8 @@ mod route;
 mod session;
 mod write;
 
-use std::collections::BTreeMap;
+use std::borrow::Cow;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use crate::core::coordinate::read::Reading;
@@ -22,7 +23,7 @@ use crate::layout::View;
 use crate::message::Ticket;
 use crate::operation::{Answer, Exposure, Failure, Operation, OwnerReport, PeerEntropy, Request, Written};
 use crate::partition::{Partition, Peer};
-use crate::quorum::{AckLevel, Holder, Need, Nodes, Part, QuorumKind, Receipt, Verdict};
+use crate::quorum::{AckLevel, Holder, Locality, Need, Nodes, Part, QuorumKind, Receipt, Route, Verdict};
 
 pub use hedge::HedgeCount;
 pub(super) use hedge::Hedges;
@@ -97,7 +98,17 @@ pub(super) enum Share {
     Counts,
 }
 
+impl Pending {
+    fn route(&self) -> Route {
+        Route { partition: self.partition, locality: self.need.locality }
+    }
+}
+
 impl Task {
+    fn route(self) -> Route {
+        Route { partition: self.partition, locality: self.need.locality }
+    }
+
     fn pending(self, step: &Step<'_>, what: Awaited) -> Pending {
         let Task { origin, partition, need, timeout_ms, placement, .. } = self;
         let deadline_ms = step.now.mono_ms.saturating_add(timeout_ms);
@@ -118,11 +129,15 @@ impl Task {
 }
 
 impl Core {
-    pub(super) fn can_be_read(&self, partition: PartitionId) -> bool {
+    /// Returns whether this node's copy may answer. An owner that is catching up by a stream still answers for its zone,
+    /// which never waits for the writes of others.
+    pub(super) fn can_be_read(&self, route: impl Into<Route>) -> bool {
+        let Route { partition, locality } = route.into();
+        let is_local = || locality == Locality::Zone && self.part_of(self.me.node, partition) == Part::Owner;
         !self.returning.contains(&partition)
             && self.partitions[usize::from(partition.number())]
                 .as_ref()
-                .is_some_and(|partition| !partition.is_filling() && !partition.is_behind)
+                .is_some_and(|partition| (!partition.is_filling() || is_local()) && !partition.is_behind)
     }
 
     fn timeout_ms(&self, request: &Request) -> u64 {
@@ -132,7 +147,7 @@ impl Core {
     fn coordinate(&mut self, step: &mut Step<'_>, origin: Origin, request: Request, shared: Option<(NodeId, Share)>) {
         let Some(view) = self.view.clone() else { return };
         let partition = request.partition;
-        let replicas = view.replicas(partition);
+        let replicas = view.on(request.route());
         let timeout_ms = self.timeout_ms(&request);
         let need = match request.operation {
             Operation::Read(_) if request.quorum.kind == QuorumKind::Strict => {
@@ -218,11 +233,11 @@ impl Core {
     }
 
     /// Returns the failure of a request whose quorum the reachable nodes cannot form.
-    fn hopeless(&self, view: &View, Task { partition, need, .. }: Task, request: &Request) -> Option<Failure> {
-        let (replicas, candidates) = (view.replicas(partition), self.candidates(partition));
+    fn hopeless(&self, view: &View, task @ Task { partition, need, .. }: Task, request: &Request) -> Option<Failure> {
+        let (replicas, candidates) = (view.on(task.route()), self.candidates(task.route()));
         let verdict = match request.operation {
             Operation::Write(_) => {
-                let in_sight = (&view.alive, self.formers.of(partition));
+                let in_sight = (&view.alive, &*self.formers_on(task.route()));
                 replicas.verdict_of_write(need, &Receipt::default(), &[], &candidates, in_sight)
             }
             _ => replicas.verdict(need, &Receipt::default(), &candidates),
@@ -268,14 +283,23 @@ impl Core {
     }
 
     /// Returns the nodes that could take part: reachable owners, stand-ins for the others, and this node.
-    fn candidates(&self, partition: PartitionId) -> Nodes {
+    fn candidates(&self, route: Route) -> Nodes {
         let Some(view) = &self.view else { return Nodes::new() };
-        let owners = view.replicas(partition).serving.iter().filter(|node| view.alive.contains(node));
-        let mut candidates: Nodes = owners.copied().chain(view.stand_ins(partition)).collect();
+        let owners = view.on(route).serving.iter().filter(|node| view.alive.contains(node));
+        let mut candidates: Nodes = owners.copied().chain(view.stand_ins_on(route)).collect();
         if !candidates.contains(&self.me.node) {
             candidates.push(self.me.node);
         }
         candidates
+    }
+
+    /// Returns the previous owners that may still act as owners for requests on this route.
+    fn formers_on(&self, route: Route) -> Cow<'_, BTreeSet<NodeId>> {
+        let all = self.formers.of(route.partition);
+        match self.view.as_ref().filter(|_| route.locality == Locality::Zone) {
+            Some(view) => Cow::Owned(all.iter().copied().filter(|node| !view.is_remote(*node)).collect()),
+            None => Cow::Borrowed(all),
+        }
     }
 
     fn part_of(&self, node: NodeId, partition: PartitionId) -> Part {
@@ -292,15 +316,15 @@ impl Core {
                 if let Some(verdict) = Self::healthy_verdict(view, pending) {
                     return verdict;
                 }
-                let mut possible = self.candidates(pending.partition);
+                let mut possible = self.candidates(pending.route());
                 possible.retain(|node| !pending.declined.contains(node));
                 possible.extend(
                     pending.receipt.all().into_iter().filter(|node| !possible.contains(node)).collect::<Nodes>(),
                 );
-                let (replicas, need, receipt) = (view.replicas(pending.partition), pending.need, &pending.receipt);
+                let (replicas, need, receipt) = (view.on(pending.route()), pending.need, &pending.receipt);
                 match pending.what {
                     Awaited::Write(_) => {
-                        let in_sight = (&view.alive, self.formers.of(pending.partition));
+                        let in_sight = (&view.alive, &*self.formers_on(pending.route()));
                         let also: Vec<NodeId> = pending.being_filled.iter().map(|(node, _)| *node).collect();
                         replicas.verdict_of_write(need, receipt, &also, &possible, in_sight)
                     }
@@ -312,7 +336,7 @@ impl Core {
 
     /// Returns the verdict of a plain quorum among healthy owners, which only needs them counted.
     fn healthy_verdict(view: &View, pending: &Pending) -> Option<Verdict> {
-        let (Pending { need, receipt, declined, .. }, replicas) = (pending, view.replicas(pending.partition));
+        let (Pending { need, receipt, declined, .. }, replicas) = (pending, view.on(pending.route()));
         let is_plain = need.on_disk == 0 && !need.strict && declined.is_empty() && replicas.is_healthy(&view.alive);
         let is_of_owners = receipt.holders.iter().all(|holder| replicas.serving.contains(&holder.node));
         (is_plain && is_of_owners && usize::from(need.greatest()) <= replicas.serving.len()).then(|| {
@@ -322,11 +346,11 @@ impl Core {
 
     /// Counts a node's acknowledgement or answer.
     fn took_part(&mut self, step: &mut Step<'_>, node: NodeId, ticket: Ticket, medium: AckLevel) {
-        let Some(partition) = self.pending.get(&ticket).map(|pending| pending.partition) else { return };
+        let Some(route @ Route { partition, .. }) = self.pending.get(&ticket).map(Pending::route) else { return };
         // A bootstrapping node receives every write and counts as a future owner. It counts towards the quorum only
         // while it stands in for an owner.
         let is_to_come = |view: &Arc<View>| {
-            view.replicas(partition).filling.contains(&node) && !view.stand_ins(partition).contains(&node)
+            view.replicas(partition).filling.contains(&node) && !view.stand_ins_on(route).contains(&node)
         };
         if self.view.as_ref().is_some_and(is_to_come) {
             if let Some(pending) =
@@ -390,7 +414,7 @@ impl Core {
             return;
         }
         let serving = &view.replicas(pending.partition).serving;
-        let stand_ins = view.stand_ins(pending.partition);
+        let stand_ins = view.stand_ins_on(pending.route());
         for (node, medium) in std::mem::take(&mut pending.being_filled) {
             if serving.contains(&node) {
                 pending.receipt.note(Holder { node, part: Part::Owner, medium });
@@ -436,12 +460,14 @@ impl Core {
     }
 
     fn no_quorum(&self, partition: PartitionId, need: Need, answered: Vec<NodeId>, may_take_effect: bool) -> Failure {
-        let serving = self.view.iter().flat_map(|view| view.replicas(partition).serving.iter());
+        let route = Route { partition, locality: need.locality };
+        let (serving, formers) =
+            (self.view.iter().flat_map(|view| view.on(route).serving.iter()), self.formers_on(route));
         // Include previous owners that may still be serving.
-        let formers = self.formers.of(partition).iter().filter(|_| need.strict);
+        let formers = formers.iter().filter(|_| need.strict);
         // Include bootstrapping nodes, which must receive writes too.
         let counts = need.strict || may_take_effect;
-        let filling = self.view.iter().flat_map(|view| view.replicas(partition).filling.iter()).filter(|_| counts);
+        let filling = self.view.iter().flat_map(|view| view.on(route).filling.iter()).filter(|_| counts);
         let silent = serving.chain(formers).chain(filling).copied().filter(|node| !answered.contains(node)).collect();
         Failure::NoQuorum { needed: need.greatest(), answered, silent, may_take_effect }
     }
@@ -453,12 +479,12 @@ impl Core {
             _ => pending.deadline_ms,
         };
         let late = self.pending.iter().filter(|(_, pending)| until_ms(pending) <= step.now.mono_ms);
-        let mut again: BTreeMap<PartitionId, Vec<Parked>> = BTreeMap::new();
+        let mut again: BTreeMap<Route, Vec<Parked>> = BTreeMap::new();
         for ticket in late.map(|(ticket, _)| *ticket).collect::<Vec<_>>() {
             match self.pending.remove(&ticket) {
                 Some(pending) if pending.deadline_ms > step.now.mono_ms => {
-                    let partition = pending.partition;
-                    again.entry(partition).or_default().extend(self.repeat_or_give_up(step, ticket, pending));
+                    let route = pending.route();
+                    again.entry(route).or_default().extend(self.repeat_or_give_up(step, ticket, pending));
                 }
                 Some(pending) => self.give_up(step, pending),
                 None => {}

@@ -54,6 +54,7 @@ impl Core {
             Message::DeltaWritten(ticket, partition, medium, written, changes) => {
                 self.on_written(step, from, ticket, (partition, medium), written, changes);
             }
+            Message::Relay(partition, rest, changes) => self.on_relay(step, from, partition, &rest, changes),
             Message::DeltaHeld(ticket, _, medium) => self.on_held(step, from, ticket, medium, None),
             Message::HeldUnder(ticket, _, medium, placement) => {
                 self.on_held(step, from, ticket, medium, Some(placement));

@@ -36,6 +36,9 @@ impl Core {
         for entry in changes.iter().filter_map(|change| change.entry.as_ref()) {
             self.follow_writer(step, from, entry.at);
         }
+        if self.view.as_ref().is_some_and(|view| view.has_zones()) {
+            self.lag.weigh(&changes);
+        }
         let budget = self.budget(step, partition).filter(|_| standing_bytes == 0);
         let taken = self.attempt(step, partition, budget, |p, txn| {
             if standing_bytes > 0 && changes.iter().any(|change| !p.clock().contains(&change.dot)) {

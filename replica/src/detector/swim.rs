@@ -90,6 +90,8 @@ pub struct Swim {
     foca: Machine,
     config: Config,
     watched: BTreeMap<NodeId, Incarnation>,
+    /// The known processes that are not alive.
+    doubted: BTreeMap<NodeId, Opinion>,
     /// Keyed by due time, then by order of submission.
     timers: BTreeMap<(u64, u64), Timer<Process>>,
     next_timer: u64,
@@ -132,6 +134,7 @@ impl Swim {
             foca,
             config,
             watched: BTreeMap::new(),
+            doubted: BTreeMap::new(),
             timers: BTreeMap::new(),
             next_timer: 0,
             heard: 0,
@@ -157,6 +160,12 @@ impl Swim {
                 self.timers.insert((now_ms + after.as_millis() as u64, self.next_timer), timer);
             }
         }
+        let doubted = self.foca.iter_membership_state().filter_map(|member| match member.state() {
+            foca::State::Alive => None,
+            foca::State::Suspect => Some((member.id().node, Opinion::Doubtful)),
+            foca::State::Down => Some((member.id().node, Opinion::Down)),
+        });
+        self.doubted = doubted.collect();
         out.extend(wishes.words.into_iter().filter(|(to, _)| self.watched.contains_key(to)));
     }
 }
@@ -217,11 +226,8 @@ impl Detector for Swim {
     }
 
     fn opinion(&self, node: NodeId) -> Opinion {
-        match self.foca.iter_membership_state().find(|member| member.id().node == node).map(Member::state) {
-            Some(foca::State::Alive) => Opinion::Alive,
-            Some(foca::State::Down) => Opinion::Down,
-            Some(foca::State::Suspect) | None => Opinion::Doubtful,
-        }
+        let otherwise = if self.watched.contains_key(&node) { Opinion::Alive } else { Opinion::Doubtful };
+        self.doubted.get(&node).copied().unwrap_or(otherwise)
     }
 }
 

@@ -210,11 +210,10 @@ pub(crate) fn propose(members: &Members, staged: &[Change]) -> Result<Proposal, 
     Ok(Proposal { id, layout, plan, load_before })
 }
 
-/// The layout with equal shares that needs the fewest moves.
-pub(crate) fn equal_shares(members: &Members) -> (Layout, Plan) {
-    let roles = members.current().map(|(node, _)| (*node, Role::default())).collect();
-    let plan = plan(&roles, members.replicas(), &members.targets());
-    (Layout { roles, said_in: [(NOBODY, 0)].into(), owners: plan.owners.clone(), ..together(members) }, plan)
+/// The automatic layout for these roles that needs the fewest moves.
+pub(crate) fn equal_shares(members: &Members, roles: BTreeMap<NodeId, Role>, replicas: u8) -> (Layout, Plan) {
+    let plan = plan(&roles, replicas, &members.targets());
+    (Layout { replicas, roles, said_in: [(NOBODY, 0)].into(), owners: plan.owners.clone(), ..together(members) }, plan)
 }
 
 /// Merges sibling layouts into one; with no layout, every member gets the default role. A replacement node inherits its

@@ -100,9 +100,10 @@ impl Message {
                 // A session clock needs no check: it is only waited for, and never stored.
                 matches!(&request.operation, Operation::Write(write) if write.goes_beyond(last))
             }
-            Message::Delta(.., changes) | Message::DeltaFor(.., changes) | Message::DeltaWritten(.., changes) => {
-                changes.iter().any(|change| last.is_before_change(change))
-            }
+            Message::Delta(.., changes)
+            | Message::DeltaFor(.., changes)
+            | Message::DeltaWritten(.., changes)
+            | Message::Relay(.., changes) => changes.iter().any(|change| last.is_before_change(change)),
             Message::FetchedState(_, _, state, clock) => last.is_before_context(clock) || last.is_before_key(state),
             Message::FetchedAside(_, _, Some(aside)) => {
                 last.is_before_context(&aside.1) || last.is_before_key(&aside.0)

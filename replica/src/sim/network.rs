@@ -90,7 +90,9 @@ impl World<'_> {
         }
         for _ in 0..=u8::from(doubled) {
             let slow = if self.dice.percent(3) { self.dice.between(100, 3_000) } else { 0 };
-            let arrival = self.now_ms + self.dice.between(1, 30) + slow;
+            let zones = self.plan.zones.max(1);
+            let far = if from % zones == to % zones { 0 } else { self.dice.between(30, 150) };
+            let arrival = self.now_ms + self.dice.between(1, 30) + slow + far;
             self.at(arrival, What::Arrive { from, to, packet: packet.clone() });
         }
     }
@@ -118,7 +120,10 @@ impl World<'_> {
 
     fn overhear(&mut self, from: usize, message: &mut Message) {
         match message {
-            Message::Delta(.., changes) | Message::DeltaFor(.., changes) | Message::DeltaWritten(.., changes) => {
+            Message::Delta(.., changes)
+            | Message::DeltaFor(.., changes)
+            | Message::DeltaWritten(.., changes)
+            | Message::Relay(.., changes) => {
                 changes.iter().for_each(|change| self.oracle.minted(change));
                 let author = self.nodes[from].id;
                 for change in changes.iter().filter(|change| change.place == Place::Partition) {

@@ -6,9 +6,9 @@ use crate::sim::copies::REDIAL_MS;
 use crate::sim::network::Packet;
 use crate::sim::{MANY_EVENTS, Node, START_WALL_MS, Sabotage, What, World, member, partition};
 use crate::{
-    Action, Actor, Callers, Cluster, ClusterAction, Contents, Context, Core, DEFAULT_REPLICAS, Durability, Event,
-    HEARTBEAT_MS, Incarnation, JobResult, Member, MemoryStore, Message, Now, Operation, PartitionId, PartitionSet,
-    Presence, Request, Settings, TICK_MS,
+    Action, Actor, Callers, Capabilities, Cluster, ClusterAction, Contents, Context, Core, DEFAULT_REPLICAS,
+    Durability, Event, HEARTBEAT_MS, Incarnation, JobResult, Member, MemoryStore, Message, Now, Operation, PartitionId,
+    PartitionSet, Presence, Request, Settings, TICK_MS,
 };
 
 impl World<'_> {
@@ -87,6 +87,10 @@ impl World<'_> {
             self.at(self.now_ms + found, What::Find { node: n, life });
         }
         self.cluster(n, |cluster, _, out| cluster.start(out));
+        if self.plan.zones > 1 && self.nodes[n].can.has(Capabilities::ZONES) {
+            let zone = format!("zone-{}", n % self.plan.zones);
+            self.cluster(n, |cluster, _, out| cluster.set_zone(&zone, out).expect("the metadata has room"));
+        }
     }
 
     pub(super) fn find(&mut self, n: usize, life: u32) {

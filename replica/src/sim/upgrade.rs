@@ -2,7 +2,7 @@
 
 use crate::sim::network::Packet;
 use crate::sim::{Fault, Node, What, World};
-use crate::{Capabilities, Decisions, Message, Operation, Read};
+use crate::{Capabilities, Decisions, Locality, Message, Operation, Read};
 
 /// The names of the cluster metadata values.
 const NAMES: [&[u8]; 3] = [b"x", b"y", b"z"];
@@ -60,7 +60,7 @@ impl World<'_> {
         let both = self.nodes[from].can.common(self.nodes[to].can);
         let understood = match &packet {
             Packet::Core(message) => message.understood(both).map(|it| Packet::Core(Box::new(it.into_owned()))),
-            Packet::Gossip(gossip) => gossip.is_understood(both).then(|| packet.clone()),
+            Packet::Gossip(gossip) => gossip.understood(both).map(|it| Packet::Gossip(it.into_owned())),
         };
         if understood.as_ref() != Some(&packet) {
             self.count(Fault::NotUnderstood);
@@ -100,7 +100,9 @@ fn knows(can: Capabilities, packet: &Packet) -> bool {
         (Packet::Core(_), Some(25..=27)) => can.has(Capabilities::COUNTS_HOLDERS),
         (Packet::Core(_), Some(28)) => can.has(Capabilities::RELAYED),
         (Packet::Core(_), Some(29..=30)) => can.has(Capabilities::FORMERS),
+        (Packet::Core(_), Some(31)) => can.has(Capabilities::ZONES),
         (Packet::Gossip(_), Some(3)) => can.has(Capabilities::DECISIONS),
+        (Packet::Gossip(_), Some(4)) => can.has(Capabilities::QUIET),
         _ => false,
     }
 }
@@ -108,6 +110,11 @@ fn knows(can: Capabilities, packet: &Packet) -> bool {
 /// The capabilities needed to execute the request in a message.
 fn asked_by(message: &Message) -> Capabilities {
     let read = match message {
+        Message::Forward(_, request) | Message::ForwardRead(_, request, _) | Message::ForwardWrite(_, request)
+            if request.quorum.locality == Locality::Zone =>
+        {
+            return Capabilities::ZONES;
+        }
         Message::Forward(_, request) | Message::ForwardRead(_, request, _) => match &request.operation {
             Operation::ExplainStored => return Capabilities::STORED,
             Operation::Weigh => return Capabilities::WEIGHTS,

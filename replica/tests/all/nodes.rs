@@ -20,3 +20,4 @@ mod sweeps;
 mod unshown;
 mod verification;
 mod ways;
+mod zones;

@@ -1,5 +1,5 @@
 //! Measures the server against redis-server and against fixed targets: throughput and p99 under redis-benchmark,
-//! CPU per command, three nodes, memory, overload, latency while a node stalls, and queues and large keys.
+//! CPU per command, three nodes, memory, overload, latency while a node stalls, zones, and queues and large keys.
 //! It is one run on one machine.
 //!
 //! `cargo bench -p server --bench targets [-- part of a name ..]` needs Debian's packages redis-server and redis-tools,
@@ -14,6 +14,7 @@ mod cluster;
 mod costs;
 mod load;
 mod servers;
+mod zones;
 
 use std::io::Write as _;
 use std::path::Path;
@@ -54,6 +55,7 @@ fn main() {
     million_keys(&chosen, &scratch.path().join("million"));
     overload(&chosen, &scratch.path().join("overload"));
     cluster::run(&chosen, &scratch.path().join("three"));
+    zones::run(&chosen, &scratch.path().join("zones"));
     costs::run(&chosen, &scratch.path().join("costs"));
 }
 

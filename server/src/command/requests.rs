@@ -44,15 +44,15 @@ pub(super) fn request_with(scope: Scope, node: &Node, key: &[u8], mut operation:
     let (config, chosen) = (&node.config, node.buckets.fill_in(scope.quorums, key));
     let or = |own: Option<u8>, setting: &Setting| own.or(u8::try_from(setting.get()).ok().filter(|n| *n > 0));
     let strict = if config.strict_quorum.get() > 0 { QuorumKind::Strict } else { QuorumKind::Sloppy };
-    let kind = chosen.kind.unwrap_or(strict);
+    let (kind, locality) = (chosen.kind.unwrap_or(strict), chosen.locality.unwrap_or_else(|| config.locality()));
     let quorum = match operation {
         Operation::Write(_) => {
             let nodes = or(chosen.w, &config.write_quorum);
-            Quorum { nodes, owners: chosen.pw, on_disk: chosen.dw, kind, write_back: false }
+            Quorum { nodes, owners: chosen.pw, on_disk: chosen.dw, kind, write_back: false, locality }
         }
         _ => {
             let nodes = or(chosen.r, &config.read_quorum);
-            Quorum { nodes, owners: chosen.pr, on_disk: None, kind, write_back: chosen.write_back }
+            Quorum { nodes, owners: chosen.pr, on_disk: None, kind, write_back: chosen.write_back, locality }
         }
     };
     let timeout_ms = chosen.timeout_ms;
@@ -190,7 +190,7 @@ pub(super) fn reads_first(chosen: Quorums, node: &Node, key: &[u8]) -> Option<Qu
     let Quorums { r, pr, kind, write_back, .. } = node.buckets.fill_in(chosen, key);
     let wants = pr.is_some() || r.is_some_and(|nodes| nodes > 1) || write_back;
     let kind = kind.unwrap_or(QuorumKind::Sloppy);
-    wants.then_some(Quorum { nodes: r, owners: pr, on_disk: None, kind, write_back })
+    wants.then_some(Quorum { nodes: r, owners: pr, kind, write_back, ..Quorum::default() })
 }
 
 /// A conditional request, whose effect depends on the current values.
@@ -256,14 +256,19 @@ fn reads_before(
     node: &Node,
 ) -> Vec<Request> {
     let keys: BTreeSet<&Vec<u8>> = keys.iter().collect();
-    let partition = asked.partition;
+    let (partition, locality) = (asked.partition, asked.quorum.locality);
     if node.config.conditional_quorum.get() == 0 {
         let reads = reads.filter(|_| !only_adds);
         let is_known = only_adds || (reads.is_none() && node.sees_owner(partition));
         let look = |key: &Vec<u8>| {
             let asks = Request::new(partition, key.as_slice(), Operation::Read(Read::Summary));
             let session = reads.map(|_| Box::default());
-            Request { timeout_ms: asked.timeout_ms, quorum: reads.unwrap_or(asks.quorum), session, ..asks }
+            Request {
+                timeout_ms: asked.timeout_ms,
+                quorum: Quorum { locality, ..reads.unwrap_or_default() },
+                session,
+                ..asks
+            }
         };
         return keys.into_iter().filter(|_| !is_known).map(look).collect();
     }
@@ -276,6 +281,7 @@ fn reads_before(
         on_disk: None,
         kind: QuorumKind::Strict,
         write_back: reads.is_some_and(|reads| reads.write_back),
+        locality,
     };
     let look = |key: &Vec<u8>| Request {
         timeout_ms: asked.timeout_ms,

@@ -1,12 +1,12 @@
 //! Applies the flags that Redis users know (`--port`, `--bind`, `--appendfsync`) to the flags that they stand for.
 
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::str::FromStr;
 
 use crate::config::sources::Origin;
 use crate::config::{AppendFsync, ServeOptions};
 use crate::error::Error;
-use crate::net::address::resolved;
+use crate::net::address::{is_of_this_machine, resolved};
 use crate::os::files::read_text;
 use crate::storage::disk::Durability;
 
@@ -25,8 +25,7 @@ impl FromStr for Bind {
                 "::*" => Ok(Ipv6Addr::UNSPECIFIED.into()),
                 host => host.parse().or_else(|_| resolved(&format!("{host}:0")).map(|address| address.ip())),
             };
-            // Only an address of this machine can be bound.
-            let is_skipped = word.starts_with('-') && !host.as_ref().is_ok_and(|ip| UdpSocket::bind((*ip, 0)).is_ok());
+            let is_skipped = word.starts_with('-') && !host.as_ref().is_ok_and(|ip| is_of_this_machine(*ip));
             if !is_skipped && !hosts.contains(&host.clone()?) {
                 hosts.push(host?);
             }

@@ -3,10 +3,11 @@
 use std::collections::BTreeMap;
 use std::fmt::{Display, Formatter};
 use std::ops::RangeInclusive;
-use std::sync::atomic::{AtomicU8, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
 use std::sync::{Mutex, PoisonError};
 
 use clap::ValueEnum as _;
+use replica::Locality;
 
 use crate::config::units::{MICROSECONDS, MILLISECONDS, NEVER, SECONDS, Unit};
 use crate::config::{EvictionPolicy, MAX_NAME_BYTES, MAX_VALUE_BYTES, ServeOptions};
@@ -130,6 +131,7 @@ pub struct Config {
     /// The seconds after which an idle client is disconnected; 0 for never.
     pub idle_s: Setting,
     eviction: AtomicU8,
+    is_local: AtomicBool,
     /// The Redis settings that were given and have no effect here, with their values.
     ignored: Mutex<BTreeMap<String, String>>,
 }
@@ -176,6 +178,7 @@ impl Config {
             max_disk: setting("maxdisk", options.maxdisk, Unit::Bytes, DATA_BYTES),
             idle_s: setting("timeout", options.timeout, SECONDS, IDLE_S),
             eviction: AtomicU8::new(options.maxmemory_policy as u8),
+            is_local: AtomicBool::new(options.locality == Locality::Zone),
             ignored: Mutex::default(),
         }
     }
@@ -194,6 +197,16 @@ impl Config {
 
     pub(crate) fn set_eviction(&self, policy: EvictionPolicy) {
         self.eviction.store(policy as u8, Ordering::Relaxed);
+    }
+
+    /// Returns the locality of requests for which neither the client nor a bucket chooses one.
+    #[must_use]
+    pub fn locality(&self) -> Locality {
+        if self.is_local.load(Ordering::Relaxed) { Locality::Zone } else { Locality::Cluster }
+    }
+
+    pub(crate) fn set_locality(&self, locality: Locality) {
+        self.is_local.store(locality == Locality::Zone, Ordering::Relaxed);
     }
 
     /// Accepts Redis settings that have no effect here, and logs those that were not given before.

@@ -138,7 +138,7 @@ fn check(flag: &Arg, name: &str, value: &str) -> Result<(), String> {
     // Parse the flag alone, so that no other flag can cause the error.
     let of = flag.get_value_names().and_then(|names| names.first()).map(ToString::to_string).unwrap_or_default();
     let taken = Arg::new("value").long(name.to_owned()).value_name(of).value_parser(flag.get_value_parser().clone());
-    let taken = taken.ignore_case(flag.is_ignore_case_set());
+    let taken = taken.ignore_case(flag.is_ignore_case_set()).value_delimiter(flag.get_value_delimiter());
     let alone = Command::new("dotted").disable_help_flag(true).arg(taken);
     let parsed = alone.try_get_matches_from(["dotted".to_owned(), format!("--{name}={value}")]);
     parsed.map(drop).map_err(|error| {
@@ -246,6 +246,10 @@ fn toml_settings(text: &str) -> Settings {
             DeValue::String(text) => text.clone().into_owned(),
             DeValue::Integer(number) => whole(number).map_err(|why| (line, format!("{name}: {why}")))?,
             DeValue::Boolean(yes) => yes.to_string(),
+            DeValue::Array(seeds) if name == "join" => {
+                let seeds: Option<Vec<&str>> = seeds.iter().map(|seed| seed.get_ref().as_str()).collect();
+                seeds.ok_or((line, "join takes a string or an array of strings".to_owned()))?.join(",")
+            }
             DeValue::Table(_) => return Err((line, format!("there is no setting {name} that is a table"))),
             _ => return Err((line, format!("{name} takes a string, an integer or a boolean"))),
         };
@@ -304,7 +308,8 @@ fn unknown(name: &str, command: &Command) -> String {
 pub fn in_force(command: &Command, matches: &ArgMatches, said: &ArgMatches, file: &File) -> Vec<InForce> {
     let shown = settings(command).map(|(name, flag)| {
         let id = flag.get_id().as_str();
-        let value = matches.get_raw(id).and_then(|mut values| values.next());
+        let value =
+            matches.get_raw(id).map(|values| values.map(|it| it.to_string_lossy()).collect::<Vec<_>>().join(","));
         // Normalize spellings such as 1 and no to true and false.
         let is_so = matches.try_get_one::<bool>(id).ok().flatten().map(bool::to_string);
         let origin = match (said.value_source(id), file.lines.iter().find(|line| line.name == name)) {
@@ -313,12 +318,7 @@ pub fn in_force(command: &Command, matches: &ArgMatches, said: &ArgMatches, file
             (_, Some(line)) => line.origin.clone(),
             _ => Origin::Default,
         };
-        InForce {
-            name: name.to_owned(),
-            value: is_so.or_else(|| value.map(|value| value.to_string_lossy().into_owned())),
-            origin,
-            is_secret: flag.is_hide_env_values_set(),
-        }
+        InForce { name: name.to_owned(), value: is_so.or(value), origin, is_secret: flag.is_hide_env_values_set() }
     });
     shown.collect()
 }

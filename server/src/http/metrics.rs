@@ -1,6 +1,6 @@
 //! Prometheus metrics.
 
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::UNIX_EPOCH;
 
 use prometheus_client::encoding::EncodeLabelSet;
@@ -43,6 +43,11 @@ struct ShownTo {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
+struct Zone {
+    zone: String,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
 struct Code {
     code: String,
 }
@@ -60,6 +65,7 @@ pub fn render(node: &Node, keys: Option<i64>, lacks: &[Lack]) -> String {
     let hedges = node.stats.hedges();
     counter("reads_of_others", "Reads that first contacted only a quorum of owners and could be hedged", hedges.reads);
     counter("hedged_reads", "Reads that contacted further owners because the first were slow", hedges.hedged);
+    counter("zone_sent_bytes", "Bytes sent to other zones, after compression", node.peers.counters.zone_bytes());
     for (name, help, value) in node.peers.counters.all() {
         counter(name, help, value);
     }
@@ -106,6 +112,16 @@ pub fn render(node: &Node, keys: Option<i64>, lacks: &[Lack]) -> String {
         missing.get_or_create(&between("here")).set(lack.here);
     }
     registry.register("missing_events", "Events missing on the peer (there) or on this node (here)", missing);
+    let (seconds, bytes) = (Family::<Zone, Gauge<f64, AtomicU64>>::default(), Family::<Zone, Gauge>::default());
+    for (zone, lag) in node.zone_lags.all(&view).into_iter().filter(|(zone, _)| *zone != view.zone(node.id)) {
+        let zone = Zone { zone: zone.to_owned() };
+        seconds.get_or_create(&zone).set(lag.ms as f64 / 1_000.0);
+        bytes.get_or_create(&zone).set(i64::try_from(lag.bytes).unwrap_or(i64::MAX));
+    }
+    let help = "Time for which the oldest write that another zone has not confirmed has been waiting";
+    registry.register_with_unit("zone_lag", help, Unit::Seconds, seconds);
+    let help = "Estimated size of the writes that another zone has not confirmed";
+    registry.register_with_unit("zone_lag", help, Unit::Bytes, bytes);
     let took = Shown::families(
         "command_duration",
         "Time from reading a command until its reply is ready, excluding blocked commands",

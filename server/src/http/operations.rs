@@ -23,6 +23,7 @@ use crate::http::{App, DESCRIPTION, json, metrics};
 use crate::keyspace::merge_report;
 use crate::node::Node;
 use crate::node::drain::Stage;
+use crate::node::ready::Readiness;
 use crate::resp::Reply;
 
 pub(super) async fn description() -> Response {
@@ -34,22 +35,16 @@ pub(super) async fn health() -> &'static str {
     "ok\n"
 }
 
-/// Readiness: succeeds if the node has bootstrapped its partitions and reaches a majority of every partition's owners.
+/// Readiness: succeeds if the node has bootstrapped its partitions and reaches the owners that its requests need.
 pub(super) async fn ready(State(app): State<App>) -> Response {
-    let view = app.node.view();
-    let (mut filling, mut unreachable) = (0, 0);
-    for partition in PartitionId::all() {
-        let replicas = view.replicas(partition);
-        filling += usize::from(replicas.filling.contains(&app.node.id));
-        let alive = replicas.serving.iter().filter(|node| view.alive.contains(node)).count();
-        unreachable += usize::from(alive < usize::from(replicas.majority()));
-    }
-    let is_ready = app.turns.have_begun() && filling + unreachable == 0;
+    let readiness = Readiness::of(&app.node);
+    let is_ready = app.turns.have_begun() && readiness.is_ready;
     let status = if is_ready { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
     let body = json!({
-        "ready": status == StatusCode::OK,
-        "partitions_filling": filling,
-        "partitions_without_majority": unreachable,
+        "ready": is_ready,
+        "isolated": readiness.is_isolated,
+        "partitions_filling": readiness.filling,
+        "partitions_without_majority": readiness.without_majority,
     });
     (status, Json(body)).into_response()
 }
@@ -104,6 +99,7 @@ pub(super) async fn status(State(app): State<App>) -> Result<Response, Problem> 
             "peer_address": member.peer_address.to_string(),
             "incarnation": member.incarnation.0,
             "alive": view.alive.contains(id),
+            "zone": view.zone(**id),
         })
     });
     Ok(Json(json!({
@@ -121,6 +117,8 @@ pub(super) async fn status(State(app): State<App>) -> Result<Response, Problem> 
         "filling": PartitionId::all().map(filling).collect::<Vec<_>>(),
         "entropy": entropy,
         "layout": layout,
+        "locality": stands["locality"],
+        "zones": stands["zones"],
         "faults": {
             "allowed": node.options.faults,
             "cut": node.peers.faults().cut.iter().map(|other| view.name(*other)).collect::<Vec<_>>(),

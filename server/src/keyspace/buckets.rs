@@ -6,7 +6,7 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, PoisonError, RwLock};
 
-use replica::{Decisions, QuorumKind};
+use replica::{Decisions, Locality, QuorumKind};
 
 use crate::keyspace::quorums::Quorums;
 
@@ -79,13 +79,20 @@ pub fn name_of(prefix: &[u8]) -> Vec<u8> {
 #[must_use]
 pub fn encode(quorums: &Quorums) -> Vec<u8> {
     // Writing into memory does not fail for such types.
-    postcard::to_extend(quorums, vec![VERSION]).unwrap_or_default()
+    let mut bytes = postcard::to_extend(quorums, vec![VERSION]).unwrap_or_default();
+    // Earlier releases ignore this byte.
+    bytes.extend(quorums.locality.map(|locality| u8::from(locality == Locality::Zone)));
+    bytes
 }
 
 fn bucket<'v>(name: &[u8], values: impl Iterator<Item = &'v [u8]>) -> Option<Bucket> {
     let prefix = name.strip_prefix(NAME)?.to_vec();
     let read = |value: &[u8]| match value.split_first() {
-        Some((&VERSION, rest)) => postcard::from_bytes::<Quorums>(rest).ok(),
+        Some((&VERSION, rest)) => {
+            let (quorums, rest) = postcard::take_from_bytes(rest).ok()?;
+            let locality = rest.first().map(|byte| if *byte == 1 { Locality::Zone } else { Locality::Cluster });
+            Some(Quorums { locality, ..quorums })
+        }
         // Written by a later release.
         _ => None,
     };
@@ -94,7 +101,7 @@ fn bucket<'v>(name: &[u8], values: impl Iterator<Item = &'v [u8]>) -> Option<Buc
     Some(Bucket { prefix, quorums, siblings: settings.len() })
 }
 
-/// Merges concurrent settings: the larger of each number, and a strict quorum if either asks for one.
+/// Merges concurrent settings: the larger of each number, and a strict quorum or one coordinator if either asks for it.
 fn strictest(one: Quorums, other: Quorums) -> Quorums {
     let kind = match (one.kind, other.kind) {
         (Some(QuorumKind::Strict), _) | (_, Some(QuorumKind::Strict)) => Some(QuorumKind::Strict),
@@ -109,6 +116,7 @@ fn strictest(one: Quorums, other: Quorums) -> Quorums {
         kind,
         write_back: one.write_back || other.write_back,
         timeout_ms: one.timeout_ms.max(other.timeout_ms),
+        locality: one.locality.into_iter().chain(other.locality).min(),
     }
 }
 

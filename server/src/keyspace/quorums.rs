@@ -1,6 +1,6 @@
 //! The quorum options of a connection, a command or a bucket.
 
-use replica::QuorumKind;
+use replica::{Locality, QuorumKind};
 use serde::{Deserialize, Serialize};
 
 /// The quorum options that a connection or a command has set.
@@ -22,6 +22,9 @@ pub struct Quorums {
     pub write_back: bool,
     /// The request timeout.
     pub timeout_ms: Option<u32>,
+    /// The owners that coordinate and form the quorums. A bucket encodes it after the other options.
+    #[serde(skip)]
+    pub locality: Option<Locality>,
 }
 
 impl Quorums {
@@ -37,6 +40,7 @@ impl Quorums {
             kind: self.kind.or(other.kind),
             write_back: self.write_back || other.write_back,
             timeout_ms: self.timeout_ms.or(other.timeout_ms),
+            locality: self.locality.or(other.locality),
         }
     }
 }

@@ -1,7 +1,7 @@
 //! Network addresses: a host name or IP address, with an optional port.
 
 use std::borrow::Cow;
-use std::net::{Ipv6Addr, SocketAddr, ToSocketAddrs as _};
+use std::net::{IpAddr, Ipv6Addr, SocketAddr, ToSocketAddrs as _, UdpSocket};
 use std::str::FromStr;
 use std::time::{Duration, Instant};
 use std::{fmt, io};
@@ -88,14 +88,26 @@ impl Place {
         Self { host: self.host.clone(), port: self.port.or(Some(port)) }
     }
 
-    /// Resolves the address, retrying for a while if the name is not known yet.
+    pub(crate) fn at_port(&self, port: u16) -> Self {
+        Self { host: self.host.clone(), port: Some(port) }
+    }
+
+    /// Resolves the address, retrying for a while if the name is not known yet. Of several results, one of this machine is
+    /// preferred.
     ///
     /// # Errors
     /// The resolver's error.
     pub fn resolve(&self) -> io::Result<SocketAddr> {
         let place = (self.host.as_str(), self.port.unwrap_or(0));
-        until_known(NAME_TIME, || place.to_socket_addrs()?.next().ok_or_else(|| io::ErrorKind::NotFound.into()))
+        until_known(NAME_TIME, || {
+            let best = place.to_socket_addrs()?.min_by_key(|address| !is_of_this_machine(address.ip()));
+            best.ok_or_else(|| io::ErrorKind::NotFound.into())
+        })
     }
+}
+
+pub(crate) fn is_of_this_machine(ip: IpAddr) -> bool {
+    UdpSocket::bind((ip, 0)).is_ok()
 }
 
 fn until_known<T>(limit: Duration, mut look_up: impl FnMut() -> io::Result<T>) -> io::Result<T> {

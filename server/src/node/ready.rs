@@ -1,6 +1,10 @@
-//! Readiness: a starting node accepts clients once it has heard from its peers and has the cluster metadata.
+//! Readiness: a starting node accepts clients once it has heard from its peers and has the cluster metadata, and a load
+//! balancer should send it some while it reaches the owners that its requests need.
 
+use std::sync::atomic::Ordering;
 use std::time::Duration;
+
+use replica::{Locality, PartitionId};
 
 use crate::node::Node;
 
@@ -9,6 +13,39 @@ pub(crate) const CONTACT_TIME: Duration = Duration::from_millis(5);
 
 /// How long a joined node waits for the cluster metadata, and how often it logs that it is waiting.
 const DECISIONS_MS: u64 = 10_000;
+
+/// The conditions under which a node should be sent clients.
+pub(crate) struct Readiness {
+    pub(crate) is_ready: bool,
+    /// The partitions that it is bootstrapping.
+    pub(crate) filling: usize,
+    /// The partitions without a reachable majority of owners.
+    pub(crate) without_majority: usize,
+    /// Whether it reaches none of the other members.
+    pub(crate) is_isolated: bool,
+    /// Whether its requests are local and every partition has a reachable owner. It then needs no majority, unless it has
+    /// met no member since its start: they may have moved.
+    pub(crate) serves_its_zone: bool,
+}
+
+impl Readiness {
+    pub(crate) fn of(node: &Node) -> Self {
+        let view = node.view();
+        let (mut filling, mut without_majority) = (0, 0);
+        for replicas in PartitionId::all().map(|partition| view.replicas(partition)) {
+            filling += usize::from(replicas.filling.contains(&node.id));
+            let alive = replicas.serving.iter().filter(|node| view.alive.contains(node)).count();
+            without_majority += usize::from(alive < usize::from(replicas.majority()));
+        }
+        let serves_its_zone = node.config.locality() == Locality::Zone
+            && view.has_zones()
+            && node.has_met_member.load(Ordering::Relaxed)
+            && !node.has_orphans.load(Ordering::Relaxed);
+        let is_isolated = view.alive.len() < 2 && view.members.current().nth(1).is_some();
+        let is_ready = filling == 0 && (without_majority == 0 || serves_its_zone);
+        Self { is_ready, filling, without_majority, is_isolated, serves_its_zone }
+    }
+}
 
 /// Delays clients until all members are heard from, or for `SILENCE_MS`. A new process has no contact yet, so its
 /// requests would fail although all nodes are up.
@@ -25,12 +62,12 @@ pub(crate) async fn wait_for_contact(node: &Node) {
 }
 
 /// Waits for the cluster metadata after a join, because it includes the slot mode. A cluster created by a release
-/// without metadata has none.
+/// without metadata has none, and what nodes declare of themselves does not count.
 pub(crate) async fn wait_for_decisions(node: &Node) {
     let (began, mut said_ms) = (node.now_ms(), node.now_ms());
     while node.options.join.is_some()
         && !node.slots.are_one()
-        && node.cluster(|cluster| cluster.decisions().is_empty())
+        && node.cluster(|cluster| cluster.decisions().iter().all(|(name, _)| name.starts_with(b"node:")))
         && (node.view().members.current().count() < 2 || node.now_ms() < began + DECISIONS_MS)
     {
         tokio::time::sleep(CONTACT_TIME).await;

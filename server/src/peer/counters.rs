@@ -16,6 +16,7 @@ pub struct Counters {
     claimed: AtomicU64,
     ahead: AtomicU64,
     alarms: AtomicU64,
+    zone_bytes: AtomicU64,
 }
 
 impl Counters {
@@ -64,6 +65,16 @@ impl Counters {
 
     pub(super) fn is_ahead(&self) {
         self.ahead.fetch_add(1, Ordering::Relaxed);
+    }
+
+    pub(super) fn crossed_zones(&self, bytes: usize) {
+        self.zone_bytes.fetch_add(bytes as u64, Ordering::Relaxed);
+    }
+
+    /// Returns the size of the frames sent to other zones, after compression.
+    #[must_use]
+    pub fn zone_bytes(&self) -> u64 {
+        self.zone_bytes.load(Ordering::Relaxed)
     }
 
     pub(crate) fn alarm(&self) {

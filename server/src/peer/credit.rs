@@ -10,7 +10,7 @@
 //! report a `u32` increment, and only once it is large.)
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
 use tokio::io::{AsyncWrite, AsyncWriteExt as _};
 use tokio::sync::Notify;
@@ -56,6 +56,8 @@ pub(crate) struct Credit {
     owed_bytes: AtomicUsize,
     dealt_with_bytes: AtomicUsize,
     is_due: Notify,
+    /// Whether the sender has gone quiet, and expects no heartbeats.
+    is_quiet: AtomicBool,
 }
 
 /// The credit held by a received frame. Dropping it marks the frame as processed.
@@ -68,7 +70,17 @@ pub struct CreditGuard {
 impl Credit {
     pub(crate) fn new(lane: Lane) -> Arc<Self> {
         let (owed_bytes, dealt_with_bytes) = (AtomicUsize::new(0), AtomicUsize::new(0));
-        Arc::new(Self { lane, owed_bytes, dealt_with_bytes, is_due: Notify::new() })
+        Arc::new(Self { lane, owed_bytes, dealt_with_bytes, is_due: Notify::new(), is_quiet: AtomicBool::new(false) })
+    }
+
+    /// Records whether the sender has gone quiet, and returns whether that is a change.
+    pub(crate) fn set_quiet(&self, is_quiet: bool) -> bool {
+        let has_changed = self.is_quiet.load(Ordering::Relaxed) != is_quiet;
+        if has_changed {
+            self.is_quiet.store(is_quiet, Ordering::Relaxed);
+            self.is_due.notify_one();
+        }
+        has_changed
     }
 
     /// Charges a received frame. Returns `None` if it exceeds the credit.
@@ -83,7 +95,7 @@ impl Credit {
     pub(crate) async fn tell(&self, mut stream: impl AsyncWrite + Unpin, is_watched: bool) {
         let mut in_all_bytes = 0_u64;
         loop {
-            if is_watched {
+            if is_watched && !self.is_quiet.load(Ordering::Relaxed) {
                 let _ = timeout(HEARTBEAT_TIME, self.is_due.notified()).await;
             } else {
                 self.is_due.notified().await;

@@ -33,7 +33,7 @@ const SLOWEST_BYTES_PER_S: usize = 128 * 1024;
 /// The initial buffer size, which fits most frames.
 pub(super) const USUAL_BYTES: usize = 320;
 /// Length and checksum.
-const HEAD_BYTES: usize = 8;
+pub(super) const HEAD_BYTES: usize = 8;
 /// A heartbeat: an empty payload and its checksum.
 pub(super) const BEAT: &[u8] = &[0; HEAD_BYTES];
 
@@ -52,12 +52,22 @@ pub enum PeerFrame {
     FaultsSet(u64),
     /// Messages for the replica core follow, to the end of the frame. It needs [`Capabilities::TURNS`](replica::Capabilities).
     Turn,
+    /// Another payload follows as an LZ4 block, after its length as a `u32`. It needs `Capabilities::COMPRESSED`.
+    Compressed,
+    /// Neither end sends heartbeats on this connection until the next frame. It needs `Capabilities::QUIET`.
+    Quiet,
 }
 
 /// The most messages in one frame.
 pub(super) const TURN_MESSAGES: usize = 256;
-/// A longer frame is decoded on another thread.
+/// A longer frame is decoded on another thread, and is never compressed.
 const LARGE_BYTES: usize = 1024 * 1024;
+
+/// A shorter frame is not worth compressing.
+const COMPRESSED_FROM_BYTES: usize = 128;
+/// The encoded variants [`PeerFrame::Turn`] and [`PeerFrame::Compressed`].
+pub(super) const TURN: u8 = 5;
+const COMPRESSED: u8 = 6;
 
 /// A decoded frame.
 pub(crate) enum Received {
@@ -83,6 +93,25 @@ fn decode(payload: &[u8]) -> std::io::Result<Received> {
         }
         (other, _) => Received::Other(other),
     })
+}
+
+/// Compresses a frame, if that makes it shorter.
+pub(super) fn compressed(frame: Vec<u8>) -> Vec<u8> {
+    if !(COMPRESSED_FROM_BYTES..=LARGE_BYTES).contains(&frame.len()) {
+        return frame;
+    }
+    let packed = [begin(&PeerFrame::Compressed, 0), lz4_flex::compress_prepend_size(&frame[HEAD_BYTES..])].concat();
+    if packed.len() < frame.len() { end(packed) } else { frame }
+}
+
+/// Returns a payload as it was before [`compressed`].
+fn decompressed(payload: Vec<u8>) -> std::io::Result<Vec<u8>> {
+    let Some((&COMPRESSED, block)) = payload.split_first() else { return Ok(payload) };
+    let damaged = |why| invalid(format!("cannot decompress a frame: {why}"));
+    match lz4_flex::block::uncompressed_size(block).map_err(damaged)? {
+        (bytes, block) if bytes <= LARGE_BYTES => lz4_flex::decompress(block, bytes).map_err(damaged),
+        (bytes, _) => Err(invalid(format!("a compressed frame of {bytes} bytes is over the limit of {LARGE_BYTES}"))),
+    }
 }
 
 /// Appends to a buffer in place.
@@ -159,7 +188,7 @@ pub(crate) async fn read_handshake<T: DeserializeOwned>(
     Ok((value, more.to_vec()))
 }
 
-/// Reads the next frame that is not a heartbeat, and returns it with its size. The limit is evaluated when the frame
+/// Reads the next frame that is not a heartbeat, and returns it with its uncompressed size. The limit is evaluated when the frame
 /// arrives. Bytes after the value belong to a later version and are ignored.
 pub(crate) async fn read(
     stream: &mut (impl AsyncRead + Unpin),
@@ -167,7 +196,7 @@ pub(crate) async fn read(
     limit_bytes: impl Fn() -> usize,
 ) -> std::io::Result<(Received, usize)> {
     loop {
-        let bytes = read_payload(stream, &limit_bytes, sequence).await?;
+        let bytes = decompressed(read_payload(stream, &limit_bytes, sequence).await?)?;
         if !bytes.is_empty() || !sequence.is_watched() {
             let size = HEAD_BYTES + bytes.len();
             let frame = match size > LARGE_BYTES {

@@ -4,7 +4,6 @@
 //! A lane's queue is bounded in frames and bytes. A frame that has waited too long is dropped: its caller has given up,
 //! and anti-entropy repairs lost updates. The receiver limits the bytes in flight ([`credit`](super::credit)).
 
-use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
@@ -12,11 +11,12 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::sync::mpsc::{Receiver, Sender, channel};
-use tokio::time::{Instant, MissedTickBehavior, interval_at, timeout_at};
+use tokio::time::{Instant, MissedTickBehavior, interval_at, sleep_until};
 
+use crate::peer::batch::{PendingFrames, Waiting};
 use crate::peer::counters::Counters;
-use crate::peer::credit::{FRAME_COSTS_BYTES, UnderWay, charge};
-use crate::peer::frame::{BEAT, PeerFrame, append};
+use crate::peer::credit::{FRAME_COSTS_BYTES, UnderWay};
+use crate::peer::frame::{BEAT, PeerFrame, append, compressed, encode};
 use crate::peer::sequence::Sequence;
 use crate::peer::{HEARTBEAT_TIME, MISSED_HEARTBEATS};
 use replica::{Capabilities, TICK_MS};
@@ -71,28 +71,28 @@ pub(super) struct Outgoing {
     /// The shortest timeout of the requests among them.
     pub(super) timeout_ms: Option<u64>,
     pub(super) is_gossip: bool,
+    /// Whether it has only deltas that no node waits for.
+    pub(super) is_asynchronous: bool,
 }
 
-/// A frame that waits to be sent.
-struct Waiting {
-    /// The earliest time to send it.
-    due: Instant,
-    /// The latest time to send it.
-    until: Instant,
-    /// The number of its messages for workers, which may be behind.
-    messages: usize,
-    bytes: Vec<u8>,
+/// What the two ends of a lane's queue share.
+#[derive(Default)]
+struct State {
+    queued_bytes: AtomicUsize,
+    /// Whether the lane is connected. If not, frames are dropped at once.
+    is_up: AtomicBool,
+    /// The capabilities that both nodes have, while connected.
+    capabilities: AtomicU64,
+    /// Whether the peer is in another zone.
+    is_remote: AtomicBool,
+    /// Whether the connection needs no heartbeats while it is idle.
+    may_be_quiet: AtomicBool,
 }
 
-impl Waiting {
-    /// Returns its size in the queue.
-    fn size(&self) -> usize {
-        self.bytes.len() + FRAME_COSTS_BYTES
-    }
-
-    /// Returns the credit that it costs.
-    fn charge(&self) -> usize {
-        charge(self.bytes.len(), self.messages)
+impl State {
+    /// Returns whether a flag is set, and the peer has the capability that it calls for.
+    fn has(&self, flag: &AtomicBool, capability: Capabilities) -> bool {
+        flag.load(Ordering::Relaxed) && Capabilities(self.capabilities.load(Ordering::Relaxed)).has(capability)
     }
 }
 
@@ -100,46 +100,52 @@ impl Waiting {
 pub(crate) struct LaneSender {
     lane: Lane,
     queue: Sender<Waiting>,
-    queued_bytes: Arc<AtomicUsize>,
-    /// Whether the lane is connected. If not, frames are dropped at once.
-    is_up: Arc<AtomicBool>,
-    /// The capabilities that both ends share, while connected.
-    capabilities: Arc<AtomicU64>,
+    state: Arc<State>,
 }
 
 impl LaneSender {
     /// Returns the capabilities that both ends share.
     pub(super) fn capabilities(&self) -> Capabilities {
-        Capabilities(self.capabilities.load(Ordering::Relaxed))
+        Capabilities(self.state.capabilities.load(Ordering::Relaxed))
+    }
+
+    pub(super) fn classify(&self, is_remote: bool, may_be_quiet: bool) {
+        self.state.is_remote.store(is_remote, Ordering::Relaxed);
+        self.state.may_be_quiet.store(may_be_quiet, Ordering::Relaxed);
+    }
+
+    pub(super) fn is_remote(&self) -> bool {
+        self.state.is_remote.load(Ordering::Relaxed)
     }
 
     /// Queues a frame to be sent after `delay`, and returns whether there was room. Without a connection it is dropped
     /// at once.
     pub(super) fn send(&self, frame: Outgoing, delay: Duration) -> bool {
-        let Outgoing { bytes, messages, timeout_ms, is_gossip } = frame;
+        let Outgoing { bytes, messages, timeout_ms, is_gossip, is_asynchronous } = frame;
+        let lingers = is_asynchronous && self.is_remote();
         let len = bytes.len() + FRAME_COSTS_BYTES;
-        if !self.is_up.load(Ordering::Relaxed) {
+        if !self.state.is_up.load(Ordering::Relaxed) {
             return true;
         }
         // Gossip is exempt from the byte limit: a silent node is considered down.
-        if !is_gossip && self.queued_bytes.load(Ordering::Relaxed) + len > QUEUE_BYTES {
+        if !is_gossip && self.state.queued_bytes.load(Ordering::Relaxed) + len > QUEUE_BYTES {
             return false;
         }
-        self.queued_bytes.fetch_add(len, Ordering::Relaxed);
+        self.state.queued_bytes.fetch_add(len, Ordering::Relaxed);
         let due = Instant::now() + delay;
         // The caller waits a little longer than its stated timeout, to allow for the round trip.
         let asked_for = timeout_ms.map(|ms| (ms / 4).max(2 * TICK_MS));
         let patience = asked_for.map_or(self.lane.patience(), |ms| self.lane.patience().min(Duration::from_millis(ms)));
-        let is_in = self.queue.try_send(Waiting { due, until: due + patience, messages, bytes }).is_ok();
+        let is_in = self.queue.try_send(Waiting { due, until: due + patience, messages, lingers, bytes }).is_ok();
         if !is_in {
-            self.queued_bytes.fetch_sub(len, Ordering::Relaxed);
+            self.state.queued_bytes.fetch_sub(len, Ordering::Relaxed);
         }
         is_in
     }
 
     /// Returns the queued bytes, including per-frame overhead.
     pub(super) fn queued_bytes(&self) -> usize {
-        self.queued_bytes.load(Ordering::Relaxed)
+        self.state.queued_bytes.load(Ordering::Relaxed)
     }
 }
 
@@ -147,24 +153,14 @@ impl LaneSender {
 pub(crate) struct LaneQueue {
     pub(crate) lane: Lane,
     queue: Receiver<Waiting>,
-    queued_bytes: Arc<AtomicUsize>,
-    is_up: Arc<AtomicBool>,
-    capabilities: Arc<AtomicU64>,
+    state: Arc<State>,
 }
 
 /// A lane that is not connected yet.
 pub(crate) fn lane(lane: Lane) -> (LaneSender, LaneQueue) {
     let (sender, queue) = channel(QUEUE_FRAMES);
-    let (queued_bytes, is_up) = (Arc::new(AtomicUsize::new(0)), Arc::new(AtomicBool::new(false)));
-    let capabilities = Arc::new(AtomicU64::new(0));
-    let sender = LaneSender {
-        lane,
-        queue: sender,
-        queued_bytes: Arc::clone(&queued_bytes),
-        is_up: Arc::clone(&is_up),
-        capabilities: Arc::clone(&capabilities),
-    };
-    (sender, LaneQueue { lane, queue, queued_bytes, is_up, capabilities })
+    let state = Arc::<State>::default();
+    (LaneSender { lane, queue: sender, state: Arc::clone(&state) }, LaneQueue { lane, queue, state })
 }
 
 impl LaneQueue {
@@ -172,11 +168,11 @@ impl LaneQueue {
     /// stale.
     pub(crate) fn set_up(&mut self, other: Option<Capabilities>) {
         let capabilities = other.map_or(Capabilities::default(), |other| Capabilities::OURS.common(other));
-        self.capabilities.store(capabilities.0, Ordering::Relaxed);
+        self.state.capabilities.store(capabilities.0, Ordering::Relaxed);
         while let Ok(frame) = self.queue.try_recv() {
-            self.queued_bytes.fetch_sub(frame.size(), Ordering::Relaxed);
+            self.state.queued_bytes.fetch_sub(frame.size(), Ordering::Relaxed);
         }
-        self.is_up.store(other.is_some(), Ordering::Relaxed);
+        self.state.is_up.store(other.is_some(), Ordering::Relaxed);
     }
 
     /// Returns whether the sending end was dropped.
@@ -191,9 +187,9 @@ impl LaneQueue {
         sequence: Sequence,
         counters: &Counters,
     ) -> std::io::Result<()> {
-        let (mut waiting, queued_bytes) = (PendingFrames::default(), Arc::clone(&self.queued_bytes));
+        let mut waiting = PendingFrames::default();
         let pumped = self.pump_from(&mut waiting, &mut stream, sequence, counters).await;
-        queued_bytes.fetch_sub(waiting.bytes(), Ordering::Relaxed);
+        self.state.queued_bytes.fetch_sub(waiting.bytes(), Ordering::Relaxed);
         pumped
     }
 
@@ -208,6 +204,7 @@ impl LaneQueue {
         let mut under_way = UnderWay::new(self.lane, sequence.is_watched());
         let (mut beats, mut silent_beats) = (interval_at(Instant::now() + HEARTBEAT_TIME, HEARTBEAT_TIME), 0);
         beats.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let (mut ready_at, mut idle_beats, mut is_quiet) = (None, 0, false);
         loop {
             tokio::select! {
                 // Read first: only then is it known whether the peer is silent.
@@ -219,13 +216,16 @@ impl LaneQueue {
                         under_way.hear(&word[..read])?;
                     }
                 },
-                _ = beats.tick(), if sequence.is_watched() => {
-                    silent_beats += 1;
+                _ = beats.tick(), if sequence.is_watched() && !is_quiet => {
+                    (silent_beats, idle_beats) = (silent_beats + 1, idle_beats + 1);
                     if silent_beats > MISSED_HEARTBEATS {
                         return Err(std::io::ErrorKind::TimedOut.into());
                     }
-                    append(&mut out, BEAT, &mut sequence);
+                    // Only after the peer has been heard, so that a lost frame still ends the connection.
+                    is_quiet = idle_beats > 2 && silent_beats == 1 && self.state.has(&self.state.may_be_quiet, Capabilities::QUIET);
+                    append(&mut out, &if is_quiet { encode(&PeerFrame::Quiet) } else { BEAT.to_vec() }, &mut sequence);
                 }
+                () = async { sleep_until(ready_at.unwrap_or_else(Instant::now)).await }, if ready_at.is_some() => {}
                 taken = self.queue.recv_many(&mut turn, 256) => {
                     if taken == 0 {
                         return Ok(());
@@ -233,68 +233,41 @@ impl LaneQueue {
                     waiting.add(turn.drain(..));
                 }
             }
-            while let Some(frame) = waiting.next(&under_way) {
-                // Whatever becomes of it, it is out of the queue.
-                self.queued_bytes.fetch_sub(frame.size(), Ordering::Relaxed);
+            ready_at = loop {
                 let now = Instant::now();
-                if frame.due > now {
-                    // An injected delay. Heartbeats keep the connection alive meanwhile.
-                    loop {
-                        stream.write_all(&std::mem::take(&mut out)).await?;
-                        stream.flush().await?;
-                        if timeout_at(frame.due, beats.tick()).await.is_err() {
-                            break;
-                        }
-                        if sequence.is_watched() {
-                            append(&mut out, BEAT, &mut sequence);
-                        }
-                    }
-                } else if now > frame.until {
+                let mut frame = match waiting.next(&under_way, now) {
+                    Ok(frame) => frame,
+                    Err(ready_at) => break ready_at,
+                };
+                // Whatever becomes of it, it is out of the queue.
+                self.state.queued_bytes.fetch_sub(frame.size(), Ordering::Relaxed);
+                if now > frame.until {
                     counters.dropped_late();
                     continue;
+                }
+                let compresses = self.state.has(&self.state.is_remote, Capabilities::COMPRESSED);
+                if compresses {
+                    self.state
+                        .queued_bytes
+                        .fetch_sub(waiting.merge_into(&mut frame, &under_way, now), Ordering::Relaxed);
                 }
                 if frame.messages > 0 {
                     under_way.sent(frame.charge());
                 }
-                append(&mut out, &frame.bytes, &mut sequence);
+                let bytes = if compresses { compressed(frame.bytes) } else { frame.bytes };
+                if compresses {
+                    counters.crossed_zones(bytes.len());
+                }
+                (idle_beats, is_quiet) = (0, false);
+                append(&mut out, &bytes, &mut sequence);
                 if out.len() > WRITE_BYTES {
                     stream.write_all(&out).await?;
                     out.clear();
                 }
-            }
+            };
             stream.write_all(&out).await?;
             stream.flush().await?;
             out.clear();
         }
-    }
-}
-
-/// Dequeued frames: those that wait for credit, and those that need none.
-#[derive(Default)]
-struct PendingFrames {
-    for_workers: VecDeque<Waiting>,
-    others: VecDeque<Waiting>,
-}
-
-impl PendingFrames {
-    fn add(&mut self, frames: impl Iterator<Item = Waiting>) {
-        for frame in frames {
-            if frame.messages > 0 { &mut self.for_workers } else { &mut self.others }.push_back(frame);
-        }
-    }
-
-    /// Returns the next frame that may be sent or has timed out, in arrival order as far as credit allows.
-    fn next(&mut self, under_way: &UnderWay) -> Option<Waiting> {
-        let may_go = |frame: &&Waiting| under_way.has_room(frame.charge()) || frame.until < Instant::now();
-        let for_worker = self.for_workers.front().filter(may_go).map(|frame| frame.due);
-        match (for_worker, self.others.front().map(|frame| frame.due)) {
-            (Some(due), Some(other)) if other < due => self.others.pop_front(),
-            (Some(_), _) => self.for_workers.pop_front(),
-            (None, _) => self.others.pop_front(),
-        }
-    }
-
-    fn bytes(&self) -> usize {
-        self.for_workers.iter().chain(&self.others).map(Waiting::size).sum()
     }
 }

@@ -50,6 +50,7 @@ const CORE: u8 = 0;
 
 impl Outgoing {
     fn count(&mut self, message: &Message) {
+        self.is_asynchronous = message.is_asynchronous() && (self.is_asynchronous || self.messages == 0);
         self.messages += 1;
         self.timeout_ms = self.timeout_ms.into_iter().chain(message.timeout_ms()).min();
     }

@@ -98,7 +98,11 @@ fn refusal_of(failure: &Failure, node: &Node) -> Reply {
             if *may_take_effect { "the write may take effect anyway" } else { "nothing was changed" }
         )),
         Failure::TooManyOwners { owners } => {
-            Reply::error(format!("ERR the key has {owners} owners: R, PR, W, PW and DW cannot be higher than that"))
+            let view = node.view();
+            let zone = if view.has_zones() && *owners < view.members.replicas() { " in this zone" } else { "" };
+            Reply::error(format!(
+                "ERR the key has {owners} owners{zone}: R, PR, W, PW and DW cannot be higher than that"
+            ))
         }
         Failure::NotAnOwner => {
             Reply::error("TRYAGAIN the owners of this key are changing, or this node has not joined yet")

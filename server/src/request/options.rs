@@ -2,6 +2,7 @@
 
 use replica::QuorumKind;
 
+use crate::config::zones::locality_named;
 use crate::keyspace::quorums::Quorums;
 use crate::request::arguments::Arguments;
 use crate::resp::{Reply, parse_integer};
@@ -44,6 +45,9 @@ pub(crate) fn with_options(arguments: &Arguments<'_>) -> Result<With, Reply> {
             quorums.pw = nodes()?;
         } else if arguments.is(at, "DW") {
             quorums.dw = nodes()?;
+        } else if arguments.is(at, "LOCALITY") {
+            let locality = locality_named(&arguments.text(at + 1));
+            quorums.locality = Some(locality.ok_or_else(|| Reply::error("ERR LOCALITY takes ZONE or CLUSTER"))?);
         } else if arguments.is(at, "TIMEOUT") {
             let ms = number.and_then(|n| u32::try_from(n).ok()).filter(|ms| (1..=600_000).contains(ms));
             quorums.timeout_ms = Some(ms.ok_or_else(|| Reply::error("ERR TIMEOUT takes milliseconds, 1 to 600000"))?);

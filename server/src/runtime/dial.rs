@@ -1,4 +1,4 @@
-//! Outgoing peer connections: a node keeps one per lane to every other node. Also finds the node given with `--join`.
+//! Outgoing peer connections: a node keeps one per lane to every other node.
 
 use std::io::ErrorKind;
 use std::net::SocketAddr;
@@ -8,13 +8,11 @@ use std::time::Duration;
 
 use replica::{Capabilities, Event, NodeId};
 use tokio::io::AsyncWriteExt as _;
-use tokio::net::{TcpStream, lookup_host};
+use tokio::net::TcpStream;
 use tokio::sync::mpsc::UnboundedReceiver;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::error::Error;
-use crate::keyspace::slots;
-use crate::net::address::Place;
 use crate::net::tls::Duplex;
 use crate::node::Node;
 use crate::peer::frame::{encode, invalid, read_handshake};
@@ -22,21 +20,17 @@ use crate::peer::handshake::{FORM, Hello, MAGIC, Reply, Versions, Welcome, diffe
 use crate::peer::lane::{Lane, LaneQueue, lane};
 use crate::peer::sequence::Sequence;
 use crate::peer::{HANDSHAKE_TIMEOUT, Link, REDIAL_TIME, REFUSED_TIME, SAY_AGAIN_TIME, tune};
-use crate::runtime::listen::cannot_reach;
 
 /// The exit code when peers refuse this node's membership: `EX_CONFIG` of sysexits.h. A restart does not help.
 const EXIT_REFUSED: i32 = 78;
-/// How often a node that has moved checks its old address.
-const LOOK_TIME: Duration = Duration::from_secs(1);
 /// The delay before redialling a node that closed its connection. Its last frames have been read by then.
 const FIRST_REDIAL_TIME: Duration = Duration::from_millis(20);
-/// How long `--join` tries.
-const JOIN_TIME: Duration = Duration::from_secs(10);
 
 /// Starts a link for every node and address that is wanted.
-pub(crate) async fn keep_links(mut wanted: UnboundedReceiver<(NodeId, SocketAddr)>, node: Arc<Node>, own: SocketAddr) {
+pub(crate) async fn keep_links(mut wanted: UnboundedReceiver<(NodeId, SocketAddr)>, node: Arc<Node>) {
     while let Some((to, address)) = wanted.recv().await {
         node.peers.after_send.begin();
+        let own = node.peer_address();
         let mut links = node.peers.links.write().unwrap_or_else(PoisonError::into_inner);
         // An entry with this node's own address belongs to a node that had the address before.
         if to == node.id || address == own || links.get(&to).is_some_and(|link| link.address == address) {
@@ -46,19 +40,20 @@ pub(crate) async fn keep_links(mut wanted: UnboundedReceiver<(NodeId, SocketAddr
         let [(requests, requests_queue), (bulk, bulk_queue)] = Lane::ALL.map(lane);
         links.insert(to, Link { address, requests, bulk });
         drop(links);
+        node.cluster(|cluster| node.peers.classify(cluster));
         for queue in [requests_queue, bulk_queue] {
-            tokio::task::spawn_local(keep_lane(to, address, queue, Arc::clone(&node), own));
+            tokio::task::spawn_local(keep_lane(to, address, queue, Arc::clone(&node)));
         }
     }
 }
 
-async fn keep_lane(to: NodeId, address: SocketAddr, mut queue: LaneQueue, node: Arc<Node>, own: SocketAddr) {
+async fn keep_lane(to: NodeId, address: SocketAddr, mut queue: LaneQueue, node: Arc<Node>) {
     let (mut refused_since, mut said_at) = (None, None::<Instant>);
     let speaks_for_link = queue.lane == Lane::Requests;
     // When the peer closed the connection, unless something else has happened since.
     let mut closed_at = None::<Instant>;
     loop {
-        let dialled = dial(address, &node, own, queue.lane).await;
+        let dialled = dial(address, &node, queue.lane).await;
         match &dialled {
             Err(Error::Join(_, why)) if why.kind() == ErrorKind::ConnectionRefused => {
                 if closed_at.take().is_some() {
@@ -158,21 +153,21 @@ fn has_gone(node: NodeId, seen_by: &Node) -> bool {
 }
 
 /// The node that answered a dial.
-struct Met {
-    node: NodeId,
+pub(super) struct Met {
+    pub(super) node: NodeId,
     /// Whether it has created or joined a cluster. If not, it may be about to join another.
-    is_member: bool,
-    capabilities: Capabilities,
+    pub(super) is_member: bool,
+    pub(super) capabilities: Capabilities,
     sequence: Sequence,
     /// Its advertised address. Earlier releases do not send one.
-    peer_address: Option<SocketAddr>,
+    pub(super) peer_address: Option<SocketAddr>,
 }
 
-async fn dial(address: SocketAddr, node: &Node, own: SocketAddr, lane: Lane) -> Result<(Box<dyn Duplex>, Met), Error> {
+pub(super) async fn dial(address: SocketAddr, node: &Node, lane: Lane) -> Result<(Box<dyn Duplex>, Met), Error> {
     let cluster = node.view().members.cluster;
     let greet = async {
         let stream = TcpStream::connect(address).await?;
-        tune(&stream)?;
+        tune(&stream, &node.view())?;
         let tls = node.certificates.for_nodes();
         let mut stream: Box<dyn Duplex> = match &tls {
             Some(tls) => tls.connect(stream).await?,
@@ -184,7 +179,7 @@ async fn dial(address: SocketAddr, node: &Node, own: SocketAddr, lane: Lane) -> 
             cluster,
             node: node.id,
             incarnation: node.incarnation(),
-            peer_address: own,
+            peer_address: node.peer_address(),
             lane,
         };
         let mut out = [MAGIC.as_slice(), &[FORM]].concat();
@@ -227,79 +222,4 @@ fn explain_handshake_error(why: std::io::Error, by_tls: bool) -> std::io::Error 
         ),
         _ => why,
     }
-}
-
-/// Finds the node at the `--join` address. Returns its id and the address at which it answered.
-pub(crate) async fn find(place: &Place, node: &Node, own: SocketAddr) -> Result<(NodeId, SocketAddr), Error> {
-    let deadline = Instant::now() + JOIN_TIME;
-    let mut refused_since = None;
-    loop {
-        // A name may resolve differently at the next attempt.
-        match find_once(place, node, own).await {
-            found @ (Ok(_) | Err(Error::OtherSlots { .. } | Error::OwnKeys(_))) => return found,
-            Err(error @ (Error::Refused(..) | Error::IdInUse(..))) => {
-                if refused_since.is_none() {
-                    // Log now: a former member may continue with the nodes that it knows, and cancel this search.
-                    tracing::warn!("{error}");
-                }
-                let since = *refused_since.get_or_insert_with(Instant::now);
-                if since.elapsed() > REFUSED_TIME {
-                    return Err(error);
-                }
-                sleep(REDIAL_TIME).await;
-            }
-            Err(error) if Instant::now() > deadline => return Err(error),
-            Err(_) => sleep(REDIAL_TIME).await,
-        }
-    }
-}
-
-/// Checks that a member is reachable at its advertised address. Otherwise this node would join and then hear nothing.
-async fn check_reachable(other: &Met, dialled: SocketAddr) -> Result<(), Error> {
-    let Some(place) = other.peer_address.filter(|place| *place != dialled) else { return Ok(()) };
-    let why = cannot_reach(place).await;
-    why.map_or(Ok(()), |why| Err(Error::OutOfReach { dialled, place, why }))
-}
-
-/// Polls the old address of a node that has moved, until all members are reachable. Two nodes that swapped addresses
-/// would never dial each other, since each lists the other at its own address.
-pub(crate) async fn look_for_successor(before: SocketAddr, node: Arc<Node>, own: SocketAddr) {
-    let has_unreachable_member = || {
-        let view = node.view();
-        view.members.current().any(|(other, _)| !view.alive.contains(other))
-    };
-    while has_unreachable_member() {
-        match dial(before, &node, own, Lane::Bulk).await {
-            Ok((_, met)) if met.is_member => node.peers.connect(met.node, before, node.now_ms()),
-            Err(Error::JoinsItself(_) | Error::IdInUse(..)) => return,
-            _ => {}
-        }
-        sleep(LOOK_TIME).await;
-    }
-}
-
-async fn find_once(place: &Place, node: &Node, own: SocketAddr) -> Result<(NodeId, SocketAddr), Error> {
-    let unresolved = |why| Error::Unresolved(place.to_string(), why);
-    let addresses = lookup_host((place.host(), place.port().unwrap_or(0))).await.map_err(unresolved)?;
-    let mut last = Error::JoinsItself(place.to_string());
-    // A name that covers several nodes may include this one.
-    for address in addresses.filter(|address| *address != own) {
-        match dial(address, node, own, Lane::Bulk).await {
-            Ok((_, other)) if !other.is_member => last = Error::JoinsOthers(address),
-            Ok((_, other)) => {
-                let (are_one, would_be_one) = (node.brings_in_one_slot, slots::are_one_at(other.capabilities));
-                return match are_one {
-                    Some(are_one) if are_one != would_be_one => Err(Error::OtherSlots { address, are_one }),
-                    Some(_) if !node.options.bring_keys => Err(Error::OwnKeys(address)),
-                    Some(_) if node.brings_slot_buckets || slots::has_buckets_at(other.capabilities) => {
-                        let why = "this node or the cluster has ONESLOT buckets, so their keys would be in different slots: start this node with an empty directory, and copy its keys with `dotted backup` and `dotted restore --replace`";
-                        Err(Error::Setting("--bring-keys".to_owned(), why.to_owned()))
-                    }
-                    _ => check_reachable(&other, address).await.map(|()| (other.node, address)),
-                };
-            }
-            Err(why) => last = why,
-        }
-    }
-    Err(last)
 }

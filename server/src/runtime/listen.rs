@@ -98,7 +98,7 @@ async fn meet(stream: TcpStream, node: &Node) -> std::io::Result<Option<Guest>> 
     if stream.peek(&mut [0]).await? == 0 {
         return Ok(None);
     }
-    tune(&stream)?;
+    tune(&stream, &node.view())?;
     let tls = node.certificates.for_nodes();
     let (mut stream, no_node): (Box<dyn Duplex>, _) = match &tls {
         Some(tls) => tls.accept(stream).await?,
@@ -114,9 +114,9 @@ async fn meet(stream: TcpStream, node: &Node) -> std::io::Result<Option<Guest>> 
     let refused = no_node
         .or(stranger)
         .or_else(|| differences(hello.versions, hello.cluster, cluster))
-        .or_else(|| nowhere(own_address(node)?, hello.peer_address));
+        .or_else(|| nowhere(node.peer_address(), hello.peer_address));
     let is_itself = (hello.node, hello.incarnation) == (node.id, node.incarnation());
-    if is_itself && own_address(node) == Some(hello.peer_address) {
+    if is_itself && node.peer_address() == hello.peer_address {
         node.peers.met_itself.store(true, Ordering::Relaxed);
     }
     let in_use = objection(node, &hello).or_else(|| dismissed(node, &hello)).filter(|_| refused.is_none());
@@ -137,7 +137,7 @@ async fn meet(stream: TcpStream, node: &Node) -> std::io::Result<Option<Guest>> 
     };
     let salt = uuid::Uuid::new_v4().as_u64_pair().1;
     // A joining node checks that it can reach this address.
-    stream.write_all(&encode(&(reply, salt, own_address(node)))).await?;
+    stream.write_all(&encode(&(reply, salt, Some(node.peer_address())))).await?;
     stream.flush().await?;
     match why {
         Some(why) => {
@@ -235,6 +235,10 @@ async fn listen_to(
                 Err(_) => return Err(turned_away("it completed the handshake but did not become a member")),
             }
         };
+        let is_quiet = matches!(frame, Received::Other(PeerFrame::Quiet));
+        if credit.set_quiet(is_quiet) {
+            stream.get_mut().as_mut().set_timeout_pinned((is_watched && !is_quiet).then_some(SILENT_TIME));
+        }
         let cut = node.peers.is_cut_from(from);
         let now_ms = node.now_ms();
         let is_noted = !cut && now_ms >= noted_at_ms + NOTE_ALIVE_MS;
@@ -294,7 +298,7 @@ async fn listen_to(
             Received::Other(PeerFrame::Publish(topic, channel, payload)) => {
                 node.pubsub.publish(topic, &channel, &payload);
             }
-            Received::Other(PeerFrame::Core(_) | PeerFrame::Turn) => {}
+            Received::Other(PeerFrame::Core(_) | PeerFrame::Turn | PeerFrame::Compressed | PeerFrame::Quiet) => {}
         }
         if is_noted {
             node.with_cluster(|cluster, now, out| cluster.heard(from, now, out));
@@ -329,11 +333,6 @@ fn note(node: &Node, hello: &Hello, connection: u64, now_ms: u64) -> std::io::Re
             Ok(())
         }
     }
-}
-
-/// Returns this node's advertised peer address.
-fn own_address(node: &Node) -> Option<SocketAddr> {
-    node.view().members.nodes.get(&node.id).map(|member| member.peer_address)
 }
 
 /// Returns a refusal if either node advertises a wildcard address, at which a third node could not find it.

@@ -14,13 +14,12 @@ use tokio::sync::mpsc::UnboundedReceiver;
 use tokio::time::timeout;
 
 use crate::error::Error;
-use crate::net::address::Place;
 use crate::node::Node;
 use crate::node::drain::{Drain, Stage};
 use crate::node::mailbox::ToWorker;
 use crate::node::ready::{CONTACT_TIME, wait_for_contact, wait_for_decisions};
 use crate::os::file_limit;
-use crate::runtime::{dial, listen};
+use crate::runtime::{dial, discover, listen};
 use crate::serve::tasks;
 
 /// The error for a remote client when no password is set.
@@ -47,25 +46,22 @@ pub(crate) struct Network {
     pub(crate) unix: Option<UnixListener>,
     pub(crate) peers: TcpListener,
     pub(crate) wanted: UnboundedReceiver<(NodeId, SocketAddr)>,
-    pub(crate) peer_address: SocketAddr,
     /// The previous incarnation's advertised address, if it differs.
     pub(crate) moved_from: Option<SocketAddr>,
 }
 
 pub(crate) async fn start_network(node: &Arc<Node>, network: Network) -> Result<(), Error> {
-    let Network { clients, unix, peers, wanted, peer_address, moved_from } = network;
+    let Network { clients, unix, peers, wanted, moved_from } = network;
     let tcp = |(listener, by_tls)| tokio::net::TcpListener::from_std(listener).map(|it| Door::Tcp(it, by_tls));
     let unix = unix.map(|listener| tokio::net::UnixListener::from_std(listener).map(Door::Unix));
     let doors: Vec<Door> = clients.into_iter().map(tcp).chain(unix).collect::<Result<_, _>>().map_err(Error::Thread)?;
     let peers = tokio::net::TcpListener::from_std(peers).map_err(Error::Thread)?;
     tokio::task::spawn_local(listen::accept(peers, Arc::clone(node)));
-    tokio::task::spawn_local(dial::keep_links(wanted, Arc::clone(node), peer_address));
+    tokio::task::spawn_local(dial::keep_links(wanted, Arc::clone(node)));
     tasks::start_on_worker(node);
-    if let Some(place) = &node.options.join {
-        join(place, node, peer_address).await?;
-    }
-    if let Some(before) = moved_from.filter(|before| !before.ip().is_unspecified()) {
-        tokio::task::spawn_local(dial::look_for_successor(before, Arc::clone(node), peer_address));
+    tokio::task::spawn_local(discover::find_silent_members(Arc::clone(node), moved_from));
+    if node.options.join.is_some() {
+        join(node).await?;
     }
     let node = Arc::clone(node);
     tokio::task::spawn_local(async move {
@@ -84,16 +80,16 @@ pub(crate) async fn start_network(node: &Arc<Node>, network: Network) -> Result<
     Ok(())
 }
 
-/// Finds the node at the `--join` address. An existing member does not need it: other members may return first, or the
+/// Finds a node at one of the `--join` addresses. An existing member does not need it: other members may return first, or the
 /// address may now be its own.
-async fn join(place: &Place, node: &Node, own: SocketAddr) -> Result<(), Error> {
+async fn join(node: &Node) -> Result<(), Error> {
     let hears_others = async {
         while node.is_yet_to_join() || node.view().alive.len() < 2 {
             tokio::time::sleep(CONTACT_TIME).await;
         }
     };
     tokio::select! {
-        found = dial::find(place, node, own) => match found {
+        found = discover::find_seed(node) => match found {
             Ok((other, address)) => {
                 if let Some(node_file) = node.node_file.as_ref().filter(|_| node.joins_afresh) {
                     let forgotten = node_file.forget_one_slot();

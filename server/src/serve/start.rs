@@ -3,7 +3,7 @@
 use std::net::{SocketAddr, TcpListener};
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64};
 use std::sync::{Arc, Mutex, RwLock, mpsc};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use replica::{
     Actor, Cluster, ClusterId, Decisions, Incarnation, Member, Members, NoProcedures, PartitionSet, Procedures,
@@ -43,11 +43,12 @@ use crate::node::holdings::Holdings;
 use crate::node::mailbox::ToWorker;
 use crate::node::memory::Memory;
 use crate::node::tasks::Tasks;
+use crate::node::zones::ZoneLags;
 use crate::node::{Node, Running};
 use crate::peer::Peers;
-use crate::runtime::connection;
 use crate::runtime::worker::shards::Shards;
 use crate::runtime::worker::{self, event_loop};
+use crate::runtime::{connection, discover};
 use crate::serve::network::{Network, start_network};
 use crate::serve::recovery;
 use crate::serve::sockets::{LISTEN_BACKLOG, bind, bind_only, bind_unix, listen};
@@ -169,7 +170,8 @@ impl Node {
         let mut decisions = if joins_afresh { Decisions::default() } else { decisions };
         let had_one_slot = node_file.as_ref().is_some_and(NodeFile::has_one_slot);
         let has_one_slot = had_one_slot && !joins_afresh;
-        if options.join.is_none() && members.as_ref().is_none_or(|members| members.nodes.len() < 2) {
+        let is_founder = options.join.is_none() && members.as_ref().is_none_or(|members| members.nodes.len() < 2);
+        if is_founder {
             let by = Actor { node: identity.node, incarnation: identity.incarnation };
             // Only at the first start: existing keys are never moved.
             if has_one_slot || options.one_slot && members.is_none() && decisions.is_empty() {
@@ -178,7 +180,8 @@ impl Node {
             token::decide_secret(&mut decisions, by);
         }
         let cluster = Cluster::new(identity.node, member, members, options.replicas);
-        let cluster = cluster.with_decisions(decisions).with_automatic_layouts();
+        let mut cluster = cluster.with_decisions(decisions).with_automatic_layouts();
+        discover::introduce(&mut cluster, &options, peer_address, is_founder)?;
         let joined_in = node_file.as_ref().map(|node_file| node_file.joined_in(joins, moved_from.is_some()));
         let joined_in = joined_in.transpose().map_err(|why| Error::Directory(options.data.clone(), why))?;
         let cluster = cluster.joined_in(joined_in.unwrap_or(Incarnation(0)));
@@ -193,7 +196,7 @@ impl Node {
             acl,
             disk,
             certificates,
-            peers: Peers::new(identity.node, links),
+            peers: Peers::new(identity.node, links, Duration::from_millis(options.zone_delay_ms)),
             application,
             pubsub: PubSub::default(),
             notifications: Arc::new(Notifications::new(options.notify_keyspace_events)),
@@ -230,6 +233,8 @@ impl Node {
             view: RwLock::new(Arc::clone(cluster.view())),
             has_orphans: AtomicBool::new(false),
             is_standalone: AtomicBool::new(false),
+            has_met_member: AtomicBool::new(false),
+            zone_lags: ZoneLags::default(),
             cross_slot: CrossSlotUse::default(),
             memory: Memory::new(workers),
             cluster: Mutex::new(cluster),
@@ -252,7 +257,7 @@ impl Node {
         let plain_pages = pages.map(|listener| Listener { listener, by_tls: false });
         let secret_pages = secret_pages.map(|listener| Listener { listener, by_tls: true });
         let opens = http::start(&node, plain_pages.into_iter().chain(secret_pages).collect())?;
-        start_threads(&node, outlets, Network { clients: doors, unix, peers, wanted, peer_address, moved_from })?;
+        start_threads(&node, outlets, Network { clients: doors, unix, peers, wanted, moved_from })?;
         // There is no receiver if HTTP is off.
         let _ = opens.send(());
         Ok(Running { node, client_address })

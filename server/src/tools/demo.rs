@@ -12,6 +12,9 @@ use crate::config::sources::ENVIRONMENT;
 use crate::error::Error;
 
 const NAMES: [&str; 3] = ["a", "b", "c"];
+/// The nodes' zones with `--regions`, and the one-way delay between them.
+const ZONES: [&str; 3] = ["europe", "america", "asia"];
+const ZONE_DELAY_MS: u64 = 30;
 /// The distance of the HTTP port from the client port.
 const HTTP_PORT_OFFSET: u16 = 1_000;
 /// The time allowed for the nodes to form a cluster.
@@ -26,6 +29,9 @@ pub struct DemoOptions {
     /// The client port of node a; b and c use the next two. HTTP ports are 1000 higher, and peer ports 10000 higher.
     #[arg(long, default_value_t = 7001, value_parser = clap::value_parser!(u16).range(1..=55_532))]
     pub port: u16,
+    /// Put each node in a zone of its own, 60 ms of round trip from the others, and coordinate requests locally.
+    #[arg(long)]
+    pub regions: bool,
 }
 
 /// Starts the nodes, prints their addresses, and restarts any that exits, until this process is stopped.
@@ -65,6 +71,9 @@ fn start(options: &DemoOptions, index: usize, name: &str) -> Result<Child, Error
     command.arg("serve").args(["--listen", &format!("127.0.0.1:{port}"), "--name", name]);
     command.args(["--http", &format!("127.0.0.1:{}", port + HTTP_PORT_OFFSET)]);
     command.arg("--data").arg(options.data.join(name)).args(["--faults", "--stop-with-parent", "--workers", "1"]);
+    if options.regions {
+        command.args(["--zone", ZONES[index], "--locality", "zone", "--zone-delay-ms", &ZONE_DELAY_MS.to_string()]);
+    }
     if index > 0 {
         command.args(["--join", &format!("127.0.0.1:{}", options.port + 10_000)]);
     }
@@ -119,22 +128,40 @@ fn info(port: u16) -> std::io::Result<String> {
 fn banner(options: &DemoOptions) -> String {
     let port = |index: u16| options.port + index;
     let reach = |name: &str, index: u16| {
-        format!("  node {name}   redis-cli -p {}   http://127.0.0.1:{}/", port(index), port(index) + HTTP_PORT_OFFSET)
+        let zone = if options.regions { format!("   {:7}", ZONES[usize::from(index)]) } else { String::new() };
+        format!(
+            "  node {name}{zone}   redis-cli -p {}   http://127.0.0.1:{}/",
+            port(index),
+            port(index) + HTTP_PORT_OFFSET
+        )
     };
     let lines: Vec<String> = NAMES.iter().zip(0..).map(|(name, index)| reach(name, index)).collect();
+    let (a, b, c) = (port(0), port(1), port(2));
+    let steps = if options.regions {
+        [
+            (a, "INCR visits", "write in europe, without waiting for another zone"),
+            (a, "DOT.FAULT CUT c", "cut asia off, or use the switch on a page"),
+            (c, "INCR visits", "asia still takes writes"),
+            (c, "DOT.STATUS", "show the lag to each zone"),
+            (a, "DOT.FAULT HEAL", "reconnect asia"),
+            (b, "GET visits", "both increments count"),
+        ]
+    } else {
+        [
+            (a, "DOT.FAULT CUT a", "cut node a off from b and c"),
+            (a, "DOT.WITH W 1 SET cart milk", "write on one side of the netsplit"),
+            (b, "DOT.WITH W 1 SET cart bread", "write on the other side"),
+            (b, "DOT.FAULT HEAL", "heal the netsplit"),
+            (c, "DOT.GET cart", "show both siblings and their causal context"),
+            (c, "SUBSCRIBE __dot__:merges", "watch merges as they happen"),
+        ]
+    };
+    let steps = steps.map(|(port, command, effect)| format!("  redis-cli -p {port} {command:37}{effect}"));
     format!(
-        "Three nodes are up, with their data in {}:\n\n{}\n\nTry, in another terminal:\n\n  \
-         redis-cli -p {a} DOT.FAULT CUT a                      cut node a off from b and c\n  \
-         redis-cli -p {a} DOT.WITH W 1 SET cart milk           write on one side of the netsplit\n  \
-         redis-cli -p {b} DOT.WITH W 1 SET cart bread          write on the other side\n  \
-         redis-cli -p {b} DOT.FAULT HEAL                       heal the netsplit\n  \
-         redis-cli -p {c} DOT.GET cart                         show both siblings and their causal context\n  \
-         redis-cli -p {c} SUBSCRIBE __dot__:merges             watch merges as they happen\n\n\
+        "Three nodes are up, with their data in {}:\n\n{}\n\nTry, in another terminal:\n\n{}\n\n\
          Ctrl-C stops the nodes. Run the same command to restart them with their data.",
         options.data.display(),
         lines.join("\n"),
-        a = port(0),
-        b = port(1),
-        c = port(2)
+        steps.join("\n")
     )
 }

@@ -17,6 +17,9 @@ pub struct StatusOptions {
     /// down.
     #[arg(long)]
     alive: bool,
+    /// Check only that this node should be sent clients, as /ready does. Use it for readiness probes.
+    #[arg(long, conflicts_with = "alive")]
+    ready: bool,
     #[command(flatten)]
     server: ServerOptions,
 }
@@ -31,6 +34,14 @@ pub fn status(options: &StatusOptions) -> Result<(), Error> {
     if options.alive {
         client.call(&words([&b"PING"[..]]))?;
         say(format_args!("the node at {} is alive\n", options.server.node));
+        return Ok(());
+    }
+    if options.ready {
+        let status = client.call(&words([&b"DOT.STATUS"[..]]))?;
+        if named(&status, "ready").map(number) != Some(1) {
+            return Err(Error::NotWell(named(&status, "health").map(text).unwrap_or_default()));
+        }
+        say(format_args!("the node at {} is ready\n", options.server.node));
         return Ok(());
     }
     let commands = [&[&b"INFO"[..]][..], &[b"DOT.LAYOUT", b"SHOW"], &[b"DOT.ENTROPY"]];

@@ -22,7 +22,8 @@ pub const START_MS: u64 = 1_800_000_000_000;
 pub const GRACE_MS: u64 = 4_000;
 
 /// Views by whose they are, the size of the cluster and who is alive. Making one takes longer than a scenario.
-type Views = BTreeMap<(NodeId, usize, Vec<NodeId>), Arc<View>>;
+type Zones = BTreeMap<NodeId, String>;
+type Views = BTreeMap<(NodeId, usize, Vec<NodeId>, Zones), Arc<View>>;
 
 thread_local! {
     /// Handlers take their settings from a node. Its own workers stay idle.
@@ -39,7 +40,7 @@ fn id(number: usize) -> NodeId {
     NodeId(uuid::Uuid::from_u128((number as u128 + 1) << 64 | 7))
 }
 
-fn view(me: NodeId, size: usize, alive: Vec<NodeId>) -> Arc<View> {
+fn view(me: NodeId, size: usize, alive: Vec<NodeId>, zones: Zones) -> Arc<View> {
     let with = |is_filled: &dyn Fn(NodeId) -> bool| {
         let (address, filled) =
             (([127, 0, 0, 1], 1).into(), |n| if is_filled(id(n)) { PartitionSet::all() } else { PartitionSet::none() });
@@ -50,9 +51,10 @@ fn view(me: NodeId, size: usize, alive: Vec<NodeId>) -> Arc<View> {
     // A node that says that it holds the partition without owning it would count as a former owner.
     let make = || {
         let owners = with(&|_| true).replicas(NODE.with(|node| node.slots.partition_of(b"k"))).serving.clone();
-        Arc::new(with(&|node| owners.contains(&node)))
+        Arc::new(with(&|node| owners.contains(&node)).with_zones(zones.clone()))
     };
-    VIEWS.with_borrow_mut(|views| Arc::clone(views.entry((me, size, alive.clone())).or_insert_with(make)))
+    VIEWS
+        .with_borrow_mut(|views| Arc::clone(views.entry((me, size, alive.clone(), zones.clone())).or_insert_with(make)))
 }
 
 struct Replica {
@@ -86,6 +88,10 @@ pub struct Cluster {
     replicas: Vec<Replica>,
     /// The nodes that are cut off from the rest.
     pub cut: Vec<usize>,
+    /// With several, the nodes are dealt out among them, and every command is local.
+    zones: usize,
+    /// Whether the event at hand is a request.
+    is_asked: bool,
     now_ms: u64,
     requests: u64,
     queue: VecDeque<(usize, Event)>,
@@ -96,10 +102,10 @@ pub struct Cluster {
 }
 
 impl Cluster {
-    pub fn new(skews_ms: &[u64]) -> Self {
+    pub fn new(skews_ms: &[u64], zones: usize) -> Self {
         let (node, size) = (NODE.with(Arc::clone), skews_ms.len());
         let (partition, all) = (node.slots.partition_of(b"k"), (0..size).map(id).collect::<Vec<_>>());
-        let owners = view(id(0), size, all.clone()).replicas(partition).serving.clone();
+        let owners = view(id(0), size, all.clone(), Zones::new()).replicas(partition).serving.clone();
         let ids = all.iter().filter(|id| !owners.contains(id)).chain(&owners);
         // The node's caches outlive a cluster, and rely on dots that never repeat.
         let first_run = RUNS.replace(RUNS.get() + 8);
@@ -114,6 +120,8 @@ impl Cluster {
             partition,
             replicas,
             cut,
+            zones,
+            is_asked: false,
             now_ms: 0,
             requests: 0,
             queue,
@@ -137,7 +145,9 @@ impl Cluster {
 
     fn view(&self, node: usize) -> Arc<View> {
         let alive = self.side(node).into_iter().map(|other| self.replicas[other].actor.node).collect();
-        view(self.replicas[node].actor.node, self.replicas.len(), alive)
+        let zone = |(at, replica): (usize, &Replica)| (replica.actor.node, (at % self.zones).to_string());
+        let zones = self.replicas.iter().enumerate().map(zone).filter(|_| self.zones > 1).collect();
+        view(self.replicas[node].actor.node, self.replicas.len(), alive, zones)
     }
 
     /// Cuts these nodes off; none: heals.
@@ -175,9 +185,9 @@ impl Cluster {
     fn deliver(&mut self) {
         while let Some((node, event)) = self.queue.pop_front() {
             let (now, mut actions) = (Now { mono_ms: self.now_ms, wall_ms: self.wall_ms(node) }, Vec::new());
-            if let Event::Client(..)
-            | Event::Peer(_, Message::Forward(..) | Message::ForwardRead(..) | Message::ForwardWrite(..)) = event
-            {
+            self.is_asked =
+                matches!(&event, Event::Client(..)) || matches!(&event, Event::Peer(_, it) if it.is_request());
+            if self.is_asked {
                 self.coordinator = node;
             }
             let Replica { core, store, .. } = &mut self.replicas[node];
@@ -196,11 +206,14 @@ impl Cluster {
                 self.queue.push_back((node, Event::Flushed(batch.seq)));
             }
             Action::Send(to, message) => {
-                if let Message::Delta(.., changes) | Message::DeltaFor(.., changes) | Message::DeltaWritten(.., changes) =
-                    &message
+                if let Message::Delta(.., changes)
+                | Message::DeltaFor(.., changes)
+                | Message::DeltaWritten(.., changes)
+                | Message::Relay(.., changes) = &message
                     && self.batches.iter().all(|batch| batch.changes != *changes)
                 {
-                    let is_sweep = matches!(message, Message::Delta(Ticket::NOBODY, ..));
+                    let is_sweep =
+                        matches!(message, Message::Delta(Ticket::NOBODY, ..)) && !(self.zones > 1 && self.is_asked);
                     self.batches.push(Batch { node, wall_ms: self.wall_ms(node), changes: changes.clone(), is_sweep });
                 }
                 let to = self.side(node).into_iter().find(|other| self.replicas[*other].actor.node == to);
@@ -221,7 +234,9 @@ impl Cluster {
 
     fn reply(&mut self, node: usize, words: &[ByteString]) -> Reply {
         self.node.assume_view(self.view(node));
-        let mut step = command::run(&Arguments::kept(words), &mut Session::without_connection(), &self.node);
+        let mut session = Session::without_connection();
+        session.quorums.locality = (self.zones > 1).then_some(replica::Locality::Zone);
+        let mut step = command::run(&Arguments::kept(words), &mut session, &self.node);
         loop {
             step = match step {
                 Step::Reply(reply) => return reply,

@@ -169,5 +169,5 @@ pub fn scenario(seed: u64) -> Scenario {
     (0..4).for_each(|_| generator.step(&[]));
     generator.lines.push(Line::Sleep(3_000));
     generator.read_all();
-    Scenario { name: format!("seed-{seed}"), skews_ms, lines: generator.lines }
+    Scenario { name: format!("seed-{seed}"), skews_ms, zones: [1, 2, 1, 3][seed as usize % 4], lines: generator.lines }
 }

@@ -46,7 +46,7 @@ fn every_write_command_is_generated() {
         let words: Vec<String> = command.split(' ').map(str::to_lowercase).collect();
         generated.extend([words[0].clone(), words[..words.len().min(2)].join("|")]);
     }
-    let all = Cluster::new(&[0; 3]).run(0, "ACL CAT write").reply;
+    let all = Cluster::new(&[0; 3], 1).run(0, "ACL CAT write").reply;
     assert!(all.len() > 90);
     // Libraries of functions are no keys, PFMERGE sends DOT.PFJOIN, and SWAPDB is refused.
     let is_of_keys =

@@ -2,6 +2,7 @@
 //!
 //! ```text
 //! == name N              N nodes, named a, b, c ..; of five, a and b own none of the keys
+//! == name N Z            the same in Z zones, with local commands
 //! a: COMMAND => REPLY    sent to node a; the reply is optional, and is JSON without nesting
 //! cut a b | heal | sleep SECONDS | restart a
 //! ```
@@ -27,6 +28,7 @@ pub struct Scenario {
     pub name: String,
     /// How far each node's clock is ahead.
     pub skews_ms: Vec<u64>,
+    pub zones: usize,
     pub lines: Vec<Line>,
 }
 
@@ -41,6 +43,7 @@ impl Scenario {
     pub fn parse(text: &str) -> Self {
         let (head, rest) = text.split_once('\n').unwrap();
         let (name, nodes) = head.strip_prefix("== ").unwrap().split_once(' ').unwrap();
+        let (nodes, zones) = nodes.split_once(' ').unwrap_or((nodes, "1"));
         let node = |name: &str| usize::from(name.as_bytes()[0] - b'a');
         let line = |line: &str| match line.split_once(' ') {
             None => Line::Heal,
@@ -56,6 +59,7 @@ impl Scenario {
         Self {
             name: name.to_owned(),
             skews_ms: vec![0; nodes.parse().unwrap()],
+            zones: zones.parse().unwrap(),
             lines: rest.lines().map(line).collect(),
         }
     }
@@ -73,8 +77,9 @@ impl Scenario {
         let lines = self.lines[..=*at].iter().map(line).collect::<Vec<_>>().join("\n");
         let (name, skews) = (&self.name, &self.skews_ms);
         format!(
-            "== {name} {}\n{lines} => {expected:?}\n# It gave {given:?}. Clocks are {skews:?} ms ahead.\n",
-            skews.len()
+            "== {name} {} {}\n{lines} => {expected:?}\n# It gave {given:?}. Clocks are {skews:?} ms ahead.\n",
+            skews.len(),
+            self.zones
         )
     }
 
@@ -104,7 +109,7 @@ impl Scenario {
     }
 
     pub fn check(&self) -> Result<(), Fault> {
-        let mut run = Run { cluster: Cluster::new(&self.skews_ms), sides: Default::default(), facts: 0 };
+        let mut run = Run { cluster: Cluster::new(&self.skews_ms, self.zones), sides: Default::default(), facts: 0 };
         for (at, line) in self.lines.iter().enumerate() {
             run.line(line).map_err(|(expected, given)| Fault(at, expected, given))?;
         }

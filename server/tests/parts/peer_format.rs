@@ -191,6 +191,8 @@ fn frames() -> Vec<(&'static str, PeerFrame)> {
         ("verify-want", core(Message::Verify(partition, compared(Compared::Want(vec![bytes().into()]))))),
         ("members-with-a-layout", PeerFrame::Gossip(Gossip::List(Box::new(laid_out())))),
     ]);
+    let mut in_zone = Request::new(partition, "k", Operation::Count);
+    in_zone.quorum.locality = replica::Locality::Zone;
     frames.extend([
         ("forward", core(Message::Forward(ticket, write.clone()))),
         ("forwarded-written", core(Message::Forwarded(ticket, partition, Answer::Written(written.clone())))),
@@ -280,6 +282,11 @@ fn frames() -> Vec<(&'static str, PeerFrame)> {
         ("who-may-own", core(Message::WhoMayOwn(partition))),
         ("may-own", core(Message::MayOwn(partition, 7, vec![node(2)]))),
         ("turn", PeerFrame::Turn),
+        ("relay", core(Message::Relay(partition, vec![node(2)], vec![change()]))),
+        ("forward-in-zone", core(Message::Forward(ticket, in_zone))),
+        ("echo", PeerFrame::Gossip(Gossip::Echo { digest: 7 })),
+        ("compressed", PeerFrame::Compressed),
+        ("quiet", PeerFrame::Quiet),
     ]);
     frames
 }

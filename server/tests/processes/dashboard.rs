@@ -46,13 +46,15 @@ fn the_dashboard_shows_every_metric_of_a_running_node_and_no_other() {
     let [cert, key] = ["server.pem", "server.key"].map(|file| authority.path(file));
     let by_tls = ["--tls-listen", "127.0.0.1:0", "--tls-cert", &cert, "--tls-key", &key];
     let a = Process::serve(&data.path().join("a"), &[&["--name", "a", "--http", "127.0.0.1:0"], &by_tls[..]].concat());
-    let _b = Process::serve(&data.path().join("b"), &["--name", "b", "--join", &a.peer_address()]);
+    let _b =
+        Process::serve(&data.path().join("b"), &["--name", "b", "--zone", "east \"1\"", "--join", &a.peer_address()]);
     let mut client = a.client();
     client.until("DOT.LAYOUT SHOW", |shown| shown.matches("serving\n1024").count() == 2);
     assert_eq!(client.run("SET k v"), "OK");
     assert!(client.run("INCR k").starts_with("ERR "));
     assert_eq!(client.info("errorstat_ERR"), "count=1");
     client.until("DOT.ENTROPY", |shown| shown.contains("node\nb"));
+    assert!(scrape(&a).contains(r#"dotted_zone_lag_bytes{zone="east \"1\""} "#));
     let exposed = exposed(&scrape(&a));
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("grafana/dotted.json");
     let dashboard: serde_json::Value = serde_json::from_str(&std::fs::read_to_string(path).unwrap()).unwrap();

@@ -87,3 +87,20 @@ fn the_container_runs_what_there_is_as_nobody_special() {
     let command = health.replace("\"$DOTTED_LISTEN\"", &node.address);
     assert!(said(&dotted(&command.split(' ').collect::<Vec<_>>())).ends_with(" is alive\n"));
 }
+
+fn play(file: &str) {
+    let script = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/deploy/play.py");
+    said(&Command::new("python3").args([script, env!("CARGO_BIN_EXE_dotted"), file]).output().expect("python3 runs"));
+}
+
+#[test]
+#[ignore = "needs root, iproute2 and PyYAML"]
+fn the_stateful_set_forms_one_cluster_through_restarts_at_new_addresses() {
+    play("kubernetes");
+}
+
+#[test]
+#[ignore = "needs root, iproute2 and PyYAML"]
+fn the_compose_file_forms_one_cluster_through_restarts_at_new_addresses() {
+    play("compose");
+}

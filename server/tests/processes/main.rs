@@ -53,3 +53,4 @@ mod sweeps;
 mod tls_tools;
 mod tools;
 mod tracking;
+mod zones;

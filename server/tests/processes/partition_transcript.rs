@@ -8,7 +8,7 @@ use std::time::Instant;
 use crate::support::{Client, PATIENCE, Process, three_free_ports};
 use redis_protocol::resp2::types::OwnedFrame;
 
-struct Demo(Child);
+pub(crate) struct Demo(Child);
 
 impl Drop for Demo {
     fn drop(&mut self) {
@@ -19,9 +19,9 @@ impl Drop for Demo {
     }
 }
 
-fn start(data: &std::path::Path, port: u16) -> Demo {
+pub(crate) fn start(data: &std::path::Path, port: u16, flags: &[&str]) -> Demo {
     let mut command = Command::new(env!("CARGO_BIN_EXE_dotted"));
-    command.args(["demo", "--port", &port.to_string(), "--data"]).arg(data);
+    command.args(["demo", "--port", &port.to_string(), "--data"]).arg(data).args(flags);
     let mut child = command.stdout(Stdio::piped()).spawn().expect("the binary runs");
     let lines = BufReader::new(child.stdout.take().expect("piped")).lines();
     let demo = Demo(child);
@@ -38,7 +38,7 @@ fn line_after<'a>(reply: &'a str, word: &str) -> Vec<&'a str> {
 #[test]
 fn both_sides_of_a_partition_write_and_nothing_is_lost() {
     let (data, port) = (tempfile::tempdir().unwrap(), three_free_ports());
-    let demo = start(data.path(), port);
+    let demo = start(data.path(), port, &[]);
     let connect = |n: u16| Client::connect(&format!("127.0.0.1:{}", port + n));
     let (mut a, mut b, mut c) = (connect(0), connect(1), connect(2));
 
@@ -121,6 +121,6 @@ fn both_sides_of_a_partition_write_and_nothing_is_lost() {
         }
         lock.unlock().unwrap();
     }
-    let _demo = start(data.path(), port);
+    let _demo = start(data.path(), port, &[]);
     assert_eq!(connect(2).until("GET hits", |reply| reply == "2"), "2");
 }

@@ -20,6 +20,12 @@ struct Arguments {
     /// Nodes at the start.
     #[arg(long, default_value_t = 3)]
     nodes: usize,
+    /// Zones, among which the nodes are dealt out. Most requests then stay in their zone.
+    #[arg(long, default_value_t = 1)]
+    zones: usize,
+    /// Replicas of the partition.
+    #[arg(long, default_value_t = 3)]
+    replicas: u8,
     /// How many virtual seconds clients write and things break.
     #[arg(long, default_value_t = 12)]
     seconds: u64,
@@ -29,8 +35,8 @@ struct Arguments {
     /// Let another node join in the middle.
     #[arg(long)]
     join: bool,
-    /// Let the nodes commit a layout by themselves when it has.
-    #[arg(long, requires = "join")]
+    /// Let the nodes commit a layout by themselves when it has, or when they have zones.
+    #[arg(long)]
     automatic: bool,
     /// Let operators commit layouts, also several at once.
     #[arg(long)]
@@ -85,6 +91,8 @@ fn main() -> ExitCode {
         seeds,
         from,
         nodes,
+        zones,
+        replicas,
         seconds,
         calm,
         join,
@@ -107,6 +115,8 @@ fn main() -> ExitCode {
     let plan = Plan {
         scene,
         nodes,
+        zones,
+        replicas,
         join,
         automatic,
         layouts,

@@ -161,3 +161,23 @@ fn last_writer_wins_is_caught_losing_acknowledged_writes() {
     let verdict = (0..20).find_map(run_last_writer_wins).expect("it loses writes");
     assert!(verdict.contains("lost"), "{verdict}");
 }
+
+#[test]
+fn zones_keep_every_invariant_with_local_requests() {
+    for (nodes, zones, replicas) in [(3, 3, 3), (4, 2, 4), (5, 2, 3)] {
+        let plan = Plan { nodes, zones, replicas, calm_ms: 40_000, ..Plan::default() };
+        for seed in 0..8 {
+            assert_eq!(simulator::run(seed, &plan).violation, None, "seed {seed} of {plan:?}");
+        }
+    }
+}
+
+#[test]
+fn an_idle_node_of_a_hundred_talks_only_to_the_peers_that_share_its_partitions() {
+    let mut cluster = simulator::traffic::Idle::new(100);
+    let traffic = cluster.measure(5);
+    // Four heartbeats a second to each and to two more, and the failure detector's probes.
+    assert!(traffic.sharers < 50.0 && traffic.gossip_messages < 4.0 * (traffic.sharers + 2.0) + 10.0, "{traffic:?}");
+    let noticed_ms = cluster.stop_and_continue();
+    assert!(noticed_ms.iter().all(|ms| ms.is_some_and(|ms| ms < 6_000)), "{noticed_ms:?}");
+}

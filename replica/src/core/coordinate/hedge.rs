@@ -134,11 +134,11 @@ impl Core {
     pub(super) fn ask_enough(&mut self, step: &mut Step<'_>, task: Task, ticket: Ticket) {
         let Some(view) = self.view.clone() else { return };
         let (partition, me) = (task.partition, self.me.node);
-        let replicas = view.replicas(partition);
-        let candidates = self.candidates(partition);
+        let replicas = view.on(task.route());
+        let candidates = self.candidates(task.route());
         let mut asked = Receipt::default();
         let part = self.part_of(me, partition);
-        if part == Part::Owner && self.can_be_read(partition) {
+        if part == Part::Owner && self.can_be_read(task.route()) {
             asked.note(Holder { node: me, part, medium: AckLevel::Memory });
         }
         let (mut now, mut may_ask_more) = (Vec::new(), false);
@@ -165,7 +165,7 @@ impl Core {
     /// Asks every candidate that has not been asked, including new ones.
     pub(super) fn ask_the_rest(&mut self, step: &mut Step<'_>, ticket: Ticket) {
         let Some(pending) = self.pending.get(&ticket) else { return };
-        let mut rest = self.candidates(pending.partition);
+        let mut rest = self.candidates(pending.route());
         if let Some(Awaited::Read(reading)) = self.pending.get_mut(&ticket).map(|pending| &mut pending.what) {
             rest.retain(|node| *node != self.me.node && !reading.asked.contains(node));
             reading.asked.extend(&rest);

@@ -20,12 +20,12 @@ use crate::id::{NodeId, PartitionId};
 use crate::layout::View;
 use crate::message::Ticket;
 use crate::operation::{Operation, Request};
-use crate::quorum::Part;
+use crate::quorum::{Locality, Part, Route};
 
 /// The most pending requests that are searched for a forwarded write.
 const LOOKED_THROUGH: usize = 512;
 
-/// A partition's reads that wait for other owners, and the requests queued behind them.
+/// The reads on a route that wait for other owners, and the requests queued behind them.
 #[derive(Debug, Default)]
 pub(in crate::core) struct InPlace {
     reads: Vec<Ticket>,
@@ -36,21 +36,21 @@ pub(in crate::core) struct InPlace {
 
 impl Core {
     /// Returns whether this node is an owner with a readable copy of the partition.
-    pub(super) fn may_read(&self, partition: PartitionId) -> bool {
-        self.part_of(self.me.node, partition) == Part::Owner && self.can_be_read(partition)
+    pub(super) fn may_read(&self, route: Route) -> bool {
+        self.part_of(self.me.node, route.partition) == Part::Owner && self.can_be_read(route)
     }
 
     /// Returns whether this node may coordinate reads in place of another. A non-replica gets everything from the
     /// owners.
-    pub(super) fn may_read_in_place(&self, partition: PartitionId) -> bool {
-        self.may_read(partition) || !self.is_replica(partition)
+    pub(super) fn may_read_in_place(&self, route: Route) -> bool {
+        self.may_read(route) || !self.is_replica(route.partition)
     }
 
     /// Returns whether this node executes a read itself because the coordinator is slow.
     pub(super) fn reads_in_place_of(&self, coordinator: NodeId, request: &Request) -> bool {
         matches!(request.operation, Operation::Read(_))
             && self.hedges.is_late(coordinator)
-            && self.may_read_in_place(request.partition)
+            && self.may_read_in_place(request.route())
             && !self.is_behind(request)
             && !self.awaits_write(request.partition)
     }
@@ -65,10 +65,10 @@ impl Core {
     }
 
     pub(super) fn read_in_place(&mut self, step: &mut Step<'_>, origin: Origin, request: Request) {
-        let (partition, ticket) = (request.partition, Ticket(self.next_ticket + 1));
+        let (route, ticket) = (request.route(), Ticket(self.next_ticket + 1));
         self.coordinate(step, origin, request, None);
         if self.pending.contains_key(&ticket) {
-            self.in_place.entry(partition).or_default().reads.push(ticket);
+            self.in_place.entry(route).or_default().reads.push(ticket);
         }
     }
 
@@ -82,8 +82,10 @@ impl Core {
         let (to, partition) = (*to, *partition);
         // The read must not see a later write either.
         let is_last = self.last_write_forwarded[usize::from(partition.number())] < ticket;
-        let may =
-            is_last && self.may_read_in_place(partition) && !self.is_behind(request) && !self.awaits_write(partition);
+        let may = is_last
+            && self.may_read_in_place(request.route())
+            && !self.is_behind(request)
+            && !self.awaits_write(partition);
         self.hedges.note_late(to);
         if may
             && let Some(Pending { origin, deadline_ms, what: Awaited::Forwarded { read: Some(request), .. }, .. }) =
@@ -111,42 +113,44 @@ impl Core {
         let Some(view) = &self.view else { return };
         let awaited = self.in_place.iter().filter(|(_, in_place)| !in_place.last_words.is_empty());
         let mut partitions = self.partitions_in_doubt();
-        partitions.extend(awaited.map(|(partition, _)| *partition));
+        partitions.extend(awaited.map(|(route, _)| route.partition));
         let until_ms = step.now.mono_ms + LAST_WORDS_MS;
         for (ticket, pending) in self.pending.iter_mut().filter(|(_, pending)| partitions.contains(&pending.partition))
         {
+            let route = pending.route();
             if let Awaited::Forwarded { to, last_words_ms: last_words_ms @ None, .. } = &mut pending.what
                 && !view.alive.contains(to)
             {
                 *last_words_ms = Some(until_ms);
-                self.in_place.entry(pending.partition).or_default().last_words.push((*ticket, until_ms));
+                self.in_place.entry(route).or_default().last_words.push((*ticket, until_ms));
             }
         }
     }
 
     /// Makes later requests wait for reads and writes that were forwarded along a route that has changed.
     pub(in crate::core) fn await_old_ways(&mut self, step: &Step<'_>, before: &View, view: &View) {
-        for (ticket, Pending { partition, what, .. }) in &self.pending {
-            let Awaited::Forwarded { to, read, .. } = what else { continue };
-            let first = view.asked_first(*partition);
-            let is_old_way = first != before.asked_first(*partition) && first != Some(*to) && view.alive.contains(to);
+        for (ticket, pending) in &self.pending {
+            let Awaited::Forwarded { to, read, .. } = &pending.what else { continue };
+            let first = view.asked_first(pending.route());
+            let is_old_way =
+                first != before.asked_first(pending.route()) && first != Some(*to) && view.alive.contains(to);
             if is_old_way && read.as_ref().is_none_or(|read| matches!(read.operation, Operation::Read(_))) {
-                self.in_place.entry(*partition).or_default().last_words.push((*ticket, step.now.mono_ms));
+                self.in_place.entry(pending.route()).or_default().last_words.push((*ticket, step.now.mono_ms));
             }
         }
     }
 
     /// Queues earlier requests ahead of everything that waits here.
-    pub(super) fn go_before_what_waits(&mut self, earlier: BTreeMap<PartitionId, Vec<Parked>>) {
-        for (partition, earlier) in earlier {
-            self.in_place.entry(partition).or_default().behind.splice(0..0, earlier);
+    pub(super) fn go_before_what_waits(&mut self, earlier: BTreeMap<Route, Vec<Parked>>) {
+        for (route, earlier) in earlier {
+            self.in_place.entry(route).or_default().behind.splice(0..0, earlier);
         }
     }
 
     /// Queues a request that earlier reads must not see, or that follows a queued one. Otherwise returns it.
     pub(super) fn keep_behind_reads(&mut self, step: &Step<'_>, origin: Origin, request: Request) -> Option<Request> {
         let deadline_ms = step.now.mono_ms.saturating_add(self.timeout_ms(&request));
-        let Some(in_place) = self.in_place.get_mut(&request.partition) else { return Some(request) };
+        let Some(in_place) = self.in_place.get_mut(&request.route()) else { return Some(request) };
         let waits = match request.operation {
             Operation::Write(_) => true,
             Operation::Read(_) => !in_place.behind.is_empty() || !in_place.last_words.is_empty(),
@@ -163,8 +167,9 @@ impl Core {
     /// partitions, or `only` in one.
     pub(in crate::core) fn go_on_behind_reads(&mut self, step: &mut Step<'_>, only: Option<PartitionId>) {
         let (mut free, mut late, now_ms) = (Vec::new(), Vec::new(), step.now.mono_ms);
-        let partitions = only.map_or((Unbounded, Unbounded), |it| (Included(it), Included(it)));
-        let ended = self.in_place.extract_if(partitions, |_, in_place| {
+        let of =
+            |partition| (Included(Route::from(partition)), Included(Route { partition, locality: Locality::Zone }));
+        let ended = self.in_place.extract_if(only.map_or((Unbounded, Unbounded), of), |_, in_place| {
             late.extend(in_place.behind.extract_if(.., |parked| parked.deadline_ms <= now_ms));
             in_place.reads.retain(|ticket| self.pending.contains_key(ticket));
             in_place.last_words.retain(|(ticket, until_ms)| {

@@ -12,6 +12,7 @@ impl Core {
     pub(super) fn write_as_job(&mut self, step: &Step<'_>, task: Task, request: Request) {
         let (moment, procedures, began_ms) = (self.moment(step.now), Arc::clone(&self.procedures), step.now.mono_ms);
         let others = self.told(task).len();
+        let has_zones = self.view.as_ref().is_some_and(|view| view.has_zones());
         self.start_job(
             task.partition,
             request,
@@ -22,7 +23,7 @@ impl Core {
                     Exposure::Values => partition.write(txn, &request.key, &order)?,
                     Exposure::Events => partition.show_all_within(|it| it.write(txn, &request.key, &order))?,
                 };
-                if others == 0 {
+                if others == 0 && !has_zones {
                     // No node is sent them, so free them on this thread.
                     changes = changes.into_iter().take(1).collect::<Box<[_]>>().into_vec();
                 }

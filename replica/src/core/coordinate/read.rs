@@ -99,7 +99,7 @@ impl Core {
         let (me, now_ms) = (self.me.node, step.now.wall_ms);
         let owns = self.part_of(me, partition) == Part::Owner;
         let own = Holder { node: me, part: self.part_of(me, partition), medium: AckLevel::Memory };
-        let can_answer = owns && self.can_be_read(partition);
+        let can_answer = owns && self.can_be_read(task.route());
         let alone = can_answer.then(|| Receipt { holders: vec![own] }).filter(|own| self.is_enough(task, own));
         let at_once = alone.or_else(|| self.agreed(step, task, own, (&key, &read)).filter(|_| can_answer));
         let may_be_job = match &read {
@@ -147,7 +147,7 @@ impl Core {
         };
         // A stand-in counts only if it has data and no owner is reachable.
         let sees_owner = self.view.as_ref().is_some_and(|view| view.coordinator(partition).is_some());
-        let counts = if owns { self.can_be_read(partition) } else { own_digest != 0 && !sees_owner };
+        let counts = if owns { can_answer } else { own_digest != 0 && !sees_owner };
         let found = Found { seen: self.seen(partition, keeps_session), ..found };
         let (differing, asked, started_ms) = (BTreeMap::new(), Vec::new(), step.now.mono_ms);
         let may_ask_more = false;
@@ -194,13 +194,13 @@ impl Core {
 
     /// Returns whether these nodes form a quorum.
     fn is_enough(&self, task: Task, receipt: &Receipt) -> bool {
-        let Task { need: Need { nodes, owners, strict, .. }, partition, .. } = task;
+        let Need { nodes, owners, strict, .. } = task.need;
         let held = receipt.holders.len();
         usize::from(nodes) <= held
             && usize::from(owners) <= held
             && self.view.as_ref().is_some_and(|view| {
                 let need = Need { nodes, owners, strict, ..Need::ANYBODY };
-                view.replicas(partition).verdict(need, receipt, &self.candidates(partition)) == Verdict::Reached
+                view.on(task.route()).verdict(need, receipt, &self.candidates(task.route())) == Verdict::Reached
             })
     }
 

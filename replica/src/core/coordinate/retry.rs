@@ -3,13 +3,17 @@
 //! A read goes to the next owner. A write may already have been executed, so it is retried only if it is idempotent and
 //! the [`RetryPolicy`] allows it.
 
+use std::sync::Arc;
+
 use crate::core::coordinate::route::in_time_left;
 use crate::core::coordinate::write::COUNTED_BYTES;
 use crate::core::coordinate::{Awaited, Parked, Pending};
 use crate::core::{Action, Core, Origin, RetryPolicy, Step};
 use crate::id::{NodeId, PartitionId};
+use crate::layout::View;
 use crate::message::Ticket;
 use crate::operation::{Answer, Failure, Operation, Request, Write};
+use crate::quorum::Locality;
 
 impl Core {
     /// Returns the retry policy for a write that is about to be forwarded.
@@ -17,10 +21,17 @@ impl Core {
         let (Origin::Client(_), Operation::Write(write)) = (origin, &request.operation) else {
             return RetryPolicy::Never;
         };
+        let is_only_copy = |view: &Arc<View>| view.on(request.route()).serving.len() == 1;
         let may = match (self.settings.repeats_writes, write) {
             (RetryPolicy::Never, _) => false,
             // A large delta may reach that node's disk before it is sent.
             (RetryPolicy::IfEnded, _) if write.size_bytes() as u64 >= COUNTED_BYTES => false,
+            // So may a delta that waits for a batch to another zone.
+            (RetryPolicy::IfEnded, _)
+                if request.quorum.locality == Locality::Zone && self.view.iter().any(is_only_copy) =>
+            {
+                false
+            }
             (_, Write::Call(call)) => self.procedures.may_be_repeated(&call.0),
             _ => write.may_be_repeated(),
         };

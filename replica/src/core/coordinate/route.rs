@@ -5,7 +5,7 @@ use crate::core::{Action, Core, Event, Origin, RequestId, RetryPolicy, Step, TIC
 use crate::id::{NodeId, PartitionId};
 use crate::message::{Message, Ticket};
 use crate::operation::{Answer, Failure, Operation, Request};
-use crate::quorum::{Need, Part};
+use crate::quorum::{Locality, Need, Part, Route};
 
 /// Returns how much longer the forwarding node waits than the coordinator.
 fn slack_ms(timeout_ms: u64) -> u64 {
@@ -22,7 +22,8 @@ pub(super) fn in_time_left(step: &Step<'_>, request: Request, deadline_ms: u64) 
 }
 
 impl Core {
-    pub(in crate::core) fn on_client(&mut self, step: &mut Step<'_>, id: RequestId, request: Request) {
+    pub(in crate::core) fn on_client(&mut self, step: &mut Step<'_>, id: RequestId, mut request: Request) {
+        self.localize(&mut request);
         if self.jobs.has(request.partition) {
             return self.jobs.wait(request.partition, Event::Client(id, request), step.now);
         }
@@ -31,22 +32,23 @@ impl Core {
             return step.out.push(origin.fail(Failure::NotAnOwner));
         };
         let Some(request) = self.keep_behind_reads(step, origin, request) else { return };
-        let partition = request.partition;
+        let route @ Route { partition, locality } = request.route();
         if matches!(request.operation, Operation::Entropy) {
             return step.out.push(origin.answer(Answer::Entropy(self.entropy(partition))));
         }
         let serves = view.replicas(partition).serving.contains(&self.me.node);
         // Reads go where writes go, so that a client's pipelined commands on one key take effect in their order.
         let follows_writes = matches!(request.operation, Operation::Write(_) | Operation::Read(_));
-        let coordinator = if follows_writes { view.asked_first(partition) } else { view.coordinator(partition) };
+        let coordinator =
+            if follows_writes { view.asked_first(route) } else { view.coordinator_for(partition, locality) };
         let instead = coordinator.filter(|to| *to == self.me.node).and_then(|_| self.coordinates_instead(&request));
         match instead.or(coordinator) {
             Some(to) if self.reads_in_place_of(to, &request) => self.read_in_place(step, origin, request),
-            Some(to) if to == self.me.node && (follows_writes || self.can_be_read(partition)) => {
+            Some(to) if to == self.me.node && (follows_writes || self.can_be_read(route)) => {
                 self.coordinate(step, origin, request, None);
             }
             // The coordinator knows every acknowledged write; this owner may receive one a moment later.
-            Some(_) if !follows_writes && request.quorum.nodes == Some(1) && serves && self.can_be_read(partition) => {
+            Some(_) if !follows_writes && request.quorum.nodes == Some(1) && serves && self.can_be_read(route) => {
                 self.coordinate(step, origin, request, None);
             }
             // A node with a partial copy must not answer a request about the whole partition.
@@ -60,8 +62,7 @@ impl Core {
                 }
             }
             Some(to) => {
-                let may_be_read_here =
-                    matches!(request.operation, Operation::Read(_)) && self.may_read_in_place(partition);
+                let may_be_read_here = matches!(request.operation, Operation::Read(_)) && self.may_read_in_place(route);
                 let ticket = self.forward(step, origin, to, request);
                 if may_be_read_here {
                     self.hedges.start(ticket, step.now.mono_ms);
@@ -84,14 +85,15 @@ impl Core {
         step: &mut Step<'_>,
         from: NodeId,
         ticket: Ticket,
-        request: Request,
+        mut request: Request,
         share: Option<Share>,
     ) {
+        self.localize(&mut request);
         if self.jobs.has(request.partition) {
             return self.jobs.wait(request.partition, Event::Peer(from, Message::Forward(ticket, request)), step.now);
         }
         let origin = Origin::Node(from, ticket, request.partition);
-        let partition = request.partition;
+        let route @ Route { partition, .. } = request.route();
         let follows_writes = matches!(request.operation, Operation::Write(_) | Operation::Read(_));
         // Relayed requests are kept in order like those of local clients.
         let is_between = self.part_of(self.me.node, partition) == Part::StandIn;
@@ -103,17 +105,24 @@ impl Core {
                     && view.coordinator(partition).is_none()
                     && view.stand_ins(partition).contains(&self.me.node))
         });
-        let behind_this = || self.view.as_ref()?.asked_first(partition).filter(|to| ![from, self.me.node].contains(to));
+        let behind_this = || self.view.as_ref()?.asked_first(route).filter(|to| ![from, self.me.node].contains(to));
         let relays = follows_writes && !coordinates && self.timeout_ms(&request) > 0;
         if let Some(to) = self.coordinates_instead(&request).or_else(|| relays.then(behind_this)?) {
             // The shrinking timeout ends a loop between two nodes that rank the owners differently.
             let timeout_ms = u32::try_from(self.timeout_ms(&request) * 3 / 4).ok();
             self.forward(step, origin, to, Request { timeout_ms, ..request });
         // A node with a partial copy must not answer a request about the whole partition.
-        } else if coordinates && (follows_writes || self.can_be_read(partition)) {
+        } else if coordinates && (follows_writes || self.can_be_read(route)) {
             self.coordinate(step, origin, request, share.map(|share| (from, share)));
         } else {
             step.out.push(origin.fail(Failure::NotAnOwner));
+        }
+    }
+
+    /// In a cluster of one zone, the two localities are the same.
+    fn localize(&self, request: &mut Request) {
+        if request.quorum.locality != Locality::Cluster && !self.view.as_ref().is_some_and(|view| view.has_zones()) {
+            request.quorum.locality = Locality::Cluster;
         }
     }
 
@@ -123,9 +132,10 @@ impl Core {
     fn coordinates_instead(&self, request: &Request) -> Option<NodeId> {
         let slot = self.partitions[usize::from(request.partition.number())].as_ref();
         let was_away = slot.is_some_and(|slot| slot.was_away);
+        let route = request.route();
         let knows = match request.operation {
-            Operation::Write(_) => !was_away && self.can_be_read(request.partition),
-            Operation::Read(_) => !was_away,
+            Operation::Read(_) if route.locality == Locality::Cluster => !was_away,
+            Operation::Write(_) | Operation::Read(_) => !was_away && self.can_be_read(route),
             _ => true,
         };
         match request.operation {
@@ -134,16 +144,25 @@ impl Core {
                 self.next_stand_in(request.partition)
             }
             _ if knows => None,
-            _ => self.next_owner(request.partition, self.me.node),
+            _ if self.can_be_read(route) => self.next_owner(route, self.me.node),
+            _ => self.next_owner_anywhere(route, self.me.node),
         }
     }
 
     /// Returns the first reachable owner after `behind` in the preference list, other than this node. It may be the
     /// sender of the request: that way a single node writes, whichever node is asked.
-    fn next_owner(&self, partition: PartitionId, behind: NodeId) -> Option<NodeId> {
+    fn next_owner(&self, route: Route, behind: NodeId) -> Option<NodeId> {
         let view = self.view.as_ref()?;
         let may = |node: &&NodeId| **node != self.me.node && view.alive.contains(node);
-        view.replicas(partition).serving.iter().skip_while(|node| **node != behind).skip(1).find(may).copied()
+        view.on(route).serving.iter().skip_while(|node| **node != behind).skip(1).find(may).copied()
+    }
+
+    /// As [`Core::next_owner`]. After the last owner of a zone comes the first reachable one of another.
+    fn next_owner_anywhere(&self, route: Route, behind: NodeId) -> Option<NodeId> {
+        let view = self.view.as_ref()?;
+        let is_elsewhere = |node: &&NodeId| view.alive.contains(node) && !view.on(route).contains(**node);
+        let mut owners = view.replicas(route.partition).serving.iter().filter(|_| view.on(route).contains(behind));
+        self.next_owner(route, behind).or_else(|| owners.find(is_elsewhere).copied())
     }
 
     fn forward(&mut self, step: &mut Step<'_>, origin: Origin, to: NodeId, mut request: Request) -> Ticket {
@@ -160,7 +179,10 @@ impl Core {
         let timeout_ms = timeout_ms.saturating_add(slack_ms(timeout_ms));
         let partition = request.partition;
         let counted = if is_read { None } else { self.need_counted_here(&request) };
-        let (need, placement) = (counted.unwrap_or(Need::ANYBODY), self.view.as_ref().map_or(0, |view| view.placement));
+        let (need, placement) = (
+            counted.unwrap_or(Need { locality: request.quorum.locality, ..Need::ANYBODY }),
+            self.view.as_ref().map_or(0, |view| view.placement),
+        );
         let (keeps_session, tells, shared) = (false, request.tells, None);
         let task = Task { origin, partition, need, timeout_ms, keeps_session, tells, shared, placement };
         let ticket = self.ticket();
@@ -200,7 +222,7 @@ impl Core {
         }
         let next = match &pending.what {
             Awaited::Forwarded { to, read: Some(_), .. } if matches!(answer, Answer::Failed(Failure::NotAnOwner)) => {
-                self.next_owner(pending.partition, *to)
+                self.next_owner_anywhere(pending.route(), *to)
             }
             _ => None,
         };
@@ -223,7 +245,7 @@ impl Core {
             view.coordinator(partition).filter(|node| *node != self.me.node)
         };
         let next = match failure {
-            Failure::Store(_) => self.next_owner(partition, self.me.node).or_else(before),
+            Failure::Store(_) => self.next_owner_anywhere(request.route(), self.me.node).or_else(before),
             Failure::StandInFull { .. } => {
                 self.too_full_for.insert(partition);
                 self.coordinates_instead(&request)

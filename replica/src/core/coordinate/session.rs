@@ -14,7 +14,10 @@ use crate::core::durability::Until;
 use crate::core::{Core, Origin, Step, TICK_MS};
 use crate::id::{NodeId, PartitionId};
 use crate::operation::{Answer, Failure, Found, Operation, Request};
-use crate::quorum::{AckLevel, Holder, Need, Part, Receipt, Verdict};
+use crate::quorum::{AckLevel, Holder, Need, Part, Receipt, Route, Verdict};
+
+/// The time after which a waiting request lets another node be asked. It exceeds a round trip between continents.
+const PULL_MS: u64 = 5 * TICK_MS;
 
 /// A request that waits for this node to catch up with its session, or for earlier reads.
 #[derive(Debug)]
@@ -83,10 +86,10 @@ impl Core {
         let Some(view) = self.view.clone() else { return };
         if let Some(slot) = self.partitions[usize::from(partition.number())].as_mut() {
             // The node that was asked before may have failed.
-            slot.expire_questions(step.now.mono_ms, 2 * TICK_MS);
+            slot.expire_questions(step.now.mono_ms, PULL_MS);
         }
         let me = self.me.node;
-        for node in self.candidates(partition).into_iter().filter(|node| *node != me) {
+        for node in self.candidates(partition.into()).into_iter().filter(|node| *node != me) {
             self.tell(step, &view, partition, node, true);
         }
     }
@@ -145,8 +148,9 @@ impl Core {
 
     fn settle_write_backs(&mut self, step: &mut Step<'_>, partition: PartitionId) {
         let Some(view) = self.view.clone() else { return };
-        let candidates = self.candidates(partition);
         for bringing in self.bringing.remove(&partition).unwrap_or_default() {
+            let route = Route { partition, locality: bringing.need.locality };
+            let candidates = self.candidates(route);
             let slot = self.partitions[usize::from(partition.number())].as_ref();
             let knows = |node: &NodeId| {
                 let clock = slot.and_then(|slot| match *node == self.me.node {
@@ -163,7 +167,7 @@ impl Core {
             possible.retain(|node| {
                 knows(node) || (self.part_of(*node, partition) == Part::Owner && !bringing.declined.contains(node))
             });
-            let replicas = view.replicas(partition);
+            let replicas = view.on(route);
             match replicas.verdict(bringing.need, &receipt, &possible) {
                 Verdict::Reached => {
                     let answer = bringing.origin.answer(Answer::Found(Found { receipt, ..bringing.found }));

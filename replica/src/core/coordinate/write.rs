@@ -47,7 +47,7 @@ impl Core {
             self.refused_to_stand_in += 1;
             return Err(Failure::StandInFull { limit_bytes });
         }
-        let moment = Moment { is_blind: !self.may_read(partition), ..self.moment(step.now) };
+        let moment = Moment { is_blind: !self.may_read(task.route()), ..self.moment(step.now) };
         let procedures = Arc::clone(&self.procedures);
         let order = Order { write, moment, procedures: procedures.as_ref() };
         let may_be_job = !moment.is_blind && !matches!(write, Write::Call(call) if !procedures.may_become_job(&call.0));
@@ -90,7 +90,7 @@ impl Core {
             step.out.push(Action::Amnesia(None));
         }
         // A node with a partial copy cannot know that there was nothing to change.
-        if changes.is_empty() && !self.may_read(partition) {
+        if changes.is_empty() && !self.may_read(task.route()) {
             return Err(self.no_quorum(partition, need, Vec::new(), false));
         }
         written.seen = self.seen(partition, task.keeps_session);
@@ -99,8 +99,12 @@ impl Core {
         let medium = self.promised(asked);
         let until = self.held_until(medium, seq);
         let others = self.told(task);
+        if !changes.is_empty() && self.view.as_ref().is_some_and(|view| view.has_zones()) {
+            self.lag.weigh(&changes);
+            self.send_to_other_zones(step, task.route(), &changes);
+        }
         // Previous owners that may still be serving get no delta, but a strict write waits for them.
-        let is_alone = others.is_empty() && (!need.strict || self.formers.of(partition).is_empty());
+        let is_alone = others.is_empty() && (!need.strict || self.formers_on(task.route()).is_empty());
         if changes.is_empty() || (need.greatest() == 1 && is_alone) {
             // If nothing changed, the receipt names the node that decided so.
             let part = self.part_of(self.me.node, partition);
@@ -149,8 +153,8 @@ impl Core {
     /// counts those.
     pub(super) fn need_counted_here(&self, request: &Request) -> Option<Need> {
         let is_plain = request.quorum.kind == QuorumKind::Sloppy && request.session.is_none();
-        let view = self.view.as_ref().filter(|_| is_plain && self.may_read(request.partition))?;
-        let need = request.quorum.need(view.replicas(request.partition).majority());
+        let view = self.view.as_ref().filter(|_| is_plain && self.may_read(request.route()))?;
+        let need = request.quorum.need(view.on(request.route()).majority());
         (need.greatest() <= 2).then_some(need)
     }
 
@@ -177,11 +181,11 @@ impl Core {
         self.on_delta(step, (from, self.me.node), ticket, partition, medium, changes);
     }
 
-    /// Returns the recipients of a write: all other replicas, reachable or not, and the stand-ins.
+    /// Returns the recipients of a write: all other replicas on its route, reachable or not, and the stand-ins.
     pub(super) fn told(&self, task: Task) -> Nodes {
         let Some(view) = &self.view else { return Nodes::new() };
-        let replicas = view.replicas(task.partition);
-        let stand_ins = view.stand_ins(task.partition).into_iter().filter(|node| !replicas.contains(*node));
+        let replicas = view.on(task.route());
+        let stand_ins = view.stand_ins_on(task.route()).into_iter().filter(|node| !replicas.contains(*node));
         replicas.all().chain(stand_ins).filter(|node| *node != self.me.node).collect()
     }
 

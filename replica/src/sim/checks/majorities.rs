@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use crate::sim::Oracle;
-use crate::{CellId, CellKind, Context, Dot, Found, Operation, Place, QuorumKind, Read, Request, RequestId};
+use crate::{CellId, CellKind, Context, Dot, Found, Locality, Operation, Place, QuorumKind, Read, Request, RequestId};
 
 #[derive(Debug, Default)]
 pub(in crate::sim) struct Majorities {
@@ -23,7 +23,9 @@ impl Majorities {
     }
 
     pub(in crate::sim) fn asked(&mut self, id: RequestId, request: &Request) {
-        let is_strict = request.quorum.kind == QuorumKind::Strict && request.quorum.nodes.is_none();
+        let is_strict = request.quorum.kind == QuorumKind::Strict
+            && request.quorum.nodes.is_none()
+            && request.quorum.locality == Locality::Cluster;
         if is_strict && !self.has_given_up {
             self.asked.insert(id, self.taken.len());
         }

@@ -31,6 +31,7 @@ pub(crate) struct Nodes {
     filled: Vec<usize>,
     /// Who has taken whose place.
     replaced: BTreeMap<NodeId, NodeId>,
+    zones: BTreeMap<NodeId, String>,
     settings: Settings,
     /// What reads hold at all of them.
     pub(crate) scales: ReadBudget,
@@ -74,6 +75,7 @@ impl Nodes {
             up: Vec::new(),
             filled: (0..3.min(order.len())).collect(),
             replaced: BTreeMap::new(),
+            zones: BTreeMap::new(),
             settings,
             scales,
             now_ms: 0,
@@ -101,6 +103,17 @@ impl Nodes {
         up.iter().for_each(|at| self.sees(*at, up));
     }
 
+    /// Puts the nodes in zones, one letter each.
+    pub(crate) fn in_zones(mut self, letters: &str) -> Self {
+        self.zones = self.nodes.iter().zip(letters.chars()).map(|(node, zone)| (node.id, zone.to_string())).collect();
+        self.up(&self.up.clone());
+        self
+    }
+
+    pub(crate) fn zone_lag(&self, at: usize) -> BTreeMap<String, replica::ZoneLag> {
+        self.nodes[at].core.zone_lag(self.now_ms)
+    }
+
     /// One node goes by other settings.
     pub(crate) fn set(&mut self, at: usize, settings: Settings) {
         self.nodes[at].core.set(settings);
@@ -110,7 +123,7 @@ impl Nodes {
     pub(crate) fn sees(&mut self, at: usize, up: &[usize]) {
         let (all, alive) = (self.ids(&(0..self.nodes.len()).collect::<Vec<_>>()), self.ids(up));
         let view = picture(self.nodes[at].id, &all, &self.ids(&self.filled), &alive, (&self.runs, &self.replaced));
-        self.handle_quietly(at, Event::View(view));
+        self.handle_quietly(at, Event::View(Arc::new(view.with_zones(self.zones.clone()))));
     }
 
     /// Only these hold the partition: the other owners are being filled, from the next [`Nodes::up`] on.
@@ -358,7 +371,7 @@ fn picture(
     filled: &[NodeId],
     alive: &[NodeId],
     (runs, replaced): (&BTreeMap<NodeId, Incarnation>, &BTreeMap<NodeId, NodeId>),
-) -> Arc<View> {
+) -> View {
     let address = ([127, 0, 0, 1], 1).into();
     let member = |id: &NodeId| {
         let holds = if filled.contains(id) { PartitionSet::all() } else { PartitionSet::none() };
@@ -367,5 +380,5 @@ fn picture(
         (*id, Member { replaces, ..Member::starting("n".to_owned(), address, address, run, holds) })
     };
     let nodes: BTreeMap<NodeId, Member> = all.iter().map(member).collect();
-    Arc::new(View::new(me, Members::new(3, nodes), alive.iter().copied().collect::<BTreeSet<_>>()))
+    View::new(me, Members::new(3, nodes), alive.iter().copied().collect::<BTreeSet<_>>())
 }

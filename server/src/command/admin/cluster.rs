@@ -66,7 +66,11 @@ struct Stretch {
     coordinator: NodeId,
 }
 
-fn stretches(node: &Node, view: &View) -> Vec<Stretch> {
+/// Names the coordinators of this node's zone if any of the client's requests may be local. They forward the others.
+fn stretches(node: &Node, session: &Session, view: &View) -> Vec<Stretch> {
+    let of_buckets = || node.buckets.all().iter().filter_map(|bucket| bucket.quorums.locality).max();
+    let locality =
+        session.quorums.locality.unwrap_or_else(|| node.config.locality().max(of_buckets().unwrap_or_default()));
     let per_partition = replica::SLOTS / replica::PARTITIONS;
     let mut stretches: Vec<Stretch> = Vec::new();
     for partition in PartitionId::all() {
@@ -74,7 +78,7 @@ fn stretches(node: &Node, view: &View) -> Vec<Stretch> {
         let holder = if node.slots.are_one() { node.slots.partition_of(b"") } else { partition };
         // If no owner is reachable, name one anyway: the request itself will report the failure.
         let owners = &view.replicas(holder).serving;
-        let Some(coordinator) = view.coordinator(holder).or(owners.first().copied()) else { continue };
+        let Some(coordinator) = view.coordinator_for(holder, locality).or(owners.first().copied()) else { continue };
         let first = partition.number() * per_partition;
         let last = first + per_partition - 1;
         match stretches.last_mut() {
@@ -101,9 +105,9 @@ fn cluster(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -
     let sub = arguments.word(1);
     let slot_of = |at: usize| parse_integer(arguments.get(at)).and_then(|slot| u16::try_from(slot).ok());
     let reply = match (sub.as_str(), arguments.len()) {
-        ("SLOTS", 2) => slots(node, &view),
-        ("SHARDS", 2) => shards(node, &view),
-        ("NODES", 2) => Reply::Verbatim(nodes(node, &view)),
+        ("SLOTS", 2) => slots(&stretches(node, session, &view), &view),
+        ("SHARDS", 2) => shards(&stretches(node, session, &view), &view),
+        ("NODES", 2) => Reply::Verbatim(nodes(node, &stretches(node, session, &view), &view)),
         ("INFO", 2) => Reply::Verbatim(info(node, &view)),
         ("REPLICAS" | "SLAVES" | "COUNT-FAILURE-REPORTS", 3) => {
             let is_known = view.members.current().any(|(id, _)| arguments.get(2) == id_of(*id).as_bytes());
@@ -144,8 +148,8 @@ fn cluster(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -
     reply.into()
 }
 
-fn slots(node: &Node, view: &View) -> Reply {
-    let described = stretches(node, view).into_iter().map(|stretch| {
+fn slots(stretches: &[Stretch], view: &View) -> Reply {
+    let described = stretches.iter().map(|stretch| {
         let (id, member) = (stretch.coordinator, view.members.nodes.get(&stretch.coordinator));
         let node = member.map(|member| {
             Reply::Array(vec![
@@ -162,8 +166,7 @@ fn slots(node: &Node, view: &View) -> Reply {
 }
 
 /// Reports one shard per node, with all the slots that it coordinates.
-fn shards(node: &Node, view: &View) -> Reply {
-    let stretches = stretches(node, view);
+fn shards(stretches: &[Stretch], view: &View) -> Reply {
     let described = view.members.current().map(|(id, member)| {
         let own = stretches.iter().filter(|stretch| stretch.coordinator == *id);
         let slots = own.flat_map(|stretch| [Reply::Integer(stretch.first.into()), Reply::Integer(stretch.last.into())]);
@@ -188,8 +191,7 @@ fn shards(node: &Node, view: &View) -> Reply {
     Reply::Array(described.collect())
 }
 
-fn nodes(node: &Node, view: &View) -> String {
-    let stretches = stretches(node, view);
+fn nodes(node: &Node, stretches: &[Stretch], view: &View) -> String {
     let mut text = String::new();
     for (id, member) in view.members.current() {
         let myself = if *id == node.id { "myself," } else { "" };

@@ -5,12 +5,13 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use clap::ValueEnum as _;
+use replica::Locality;
 
 use crate::command::spec::{Command, NO_KEYS, on_connection, subcommands};
 use crate::config::notify_flags::Flags;
 use crate::config::redis::{Meaning, meaning, refusal};
 use crate::config::units::boolean;
-use crate::config::{AppendFsync, EvictionPolicy, Setting};
+use crate::config::{AppendFsync, EvictionPolicy, Setting, zones};
 use crate::glob;
 use crate::node::Node;
 use crate::request::arguments::Arguments;
@@ -22,6 +23,7 @@ use crate::storage::disk::Durability;
 /// The settings that can change and are not numbers.
 const NOTIFY: &str = "notify-keyspace-events";
 const POLICY: &str = "maxmemory-policy";
+const LOCALITY: &str = "locality";
 
 pub(crate) static COMMANDS: &[Command] = &[on_connection(
     "CONFIG",
@@ -82,10 +84,12 @@ fn config_get(arguments: &Arguments<'_>, node: &Node) -> Reply {
         ("databases", replica::Namespace::COUNT.to_string()),
         ("dir", directory(node)),
         ("durability", durability(node).to_owned()),
+        (LOCALITY, zones::name_of(node.config.locality()).to_owned()),
         (POLICY, node.config.eviction().name()),
         (NOTIFY, node.notifications.flags().to_string()),
         ("port", node.options.listen.port().to_string()),
         ("save", String::new()),
+        ("zone", node.view().zone(node.id).to_owned()),
     ];
     values.extend(node.config.all().map(|setting| (setting.name, setting.to_string())));
     // Add the startup options that cannot be changed, and the settings without effect.
@@ -115,6 +119,7 @@ enum Change<'n> {
     Number(&'n Setting, u64),
     Notifications(Flags),
     Policy(EvictionPolicy),
+    Locality(Locality),
     Ignored(String, String),
 }
 
@@ -129,6 +134,9 @@ impl<'n> Change<'n> {
             return Some(setting.parse(value).map(|value| Self::Number(setting, value)));
         }
         Some(match name {
+            LOCALITY => zones::locality_named(value)
+                .map(Self::Locality)
+                .ok_or("argument(s) must be one of the following: cluster, zone".to_owned()),
             NOTIFY => value.parse().map(Self::Notifications),
             POLICY => EvictionPolicy::from_str(value, true).map(Self::Policy).map_err(|_| {
                 let names: Vec<String> = EvictionPolicy::value_variants().iter().map(|policy| policy.name()).collect();
@@ -171,6 +179,7 @@ fn config_set(arguments: &Arguments<'_>, node: &Node) -> Reply {
             Change::Number(setting, value) => setting.set(value),
             Change::Notifications(flags) => node.notifications.ask_for(flags),
             Change::Policy(policy) => node.config.set_eviction(policy),
+            Change::Locality(locality) => node.config.set_locality(locality),
             Change::Ignored(name, value) => node.config.ignore([(name, value)]),
         }
     }

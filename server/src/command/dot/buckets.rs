@@ -2,11 +2,12 @@
 
 use std::sync::Arc;
 
-use replica::{ByteString, QuorumKind, Undecided};
+use replica::{ByteString, Capabilities, QuorumKind, Undecided};
 
 use crate::command::dot::slot_buckets;
 use crate::command::spec::subcommands;
 use crate::command::spec::{Command, IN_TURN, NO_KEYS, on_connection};
+use crate::config::zones;
 use crate::keyspace::buckets::{Bucket, MAX_BUCKETS, encode, name_of};
 use crate::keyspace::quorums::Quorums;
 use crate::keyspace::slots::BucketSlot;
@@ -23,11 +24,11 @@ pub(crate) static COMMANDS: &[Command] = &[on_connection(
     &["admin", IN_TURN],
     NO_KEYS,
     "dot",
-    "SET prefix [ONESLOT] [R n] [W n] [PR n] [PW n] [DW n] [STRICT|SLOPPY] [MONOTONIC] [TIMEOUT ms]; GET key; LIST; DEL prefix: manages the default quorums of keys with a prefix, and whether they share a slot.",
+    "SET prefix [ONESLOT] [R n] [W n] [PR n] [PW n] [DW n] [STRICT|SLOPPY] [MONOTONIC] [LOCALITY ZONE|CLUSTER] [TIMEOUT ms]; GET key; LIST; DEL prefix: manages the default quorums of keys with a prefix, and whether they share a slot.",
     run,
 ).subcommands(subcommands::DOT_BUCKET)];
 
-const USAGE: &str = "ERR DOT.BUCKET SET prefix [ONESLOT] [R n] [W n] [PR n] [PW n] [DW n] [STRICT|SLOPPY] [MONOTONIC] [TIMEOUT ms] | \
+const USAGE: &str = "ERR DOT.BUCKET SET prefix [ONESLOT] [R n] [W n] [PR n] [PW n] [DW n] [STRICT|SLOPPY] [MONOTONIC] [LOCALITY ZONE|CLUSTER] [TIMEOUT ms] | \
                      GET key | LIST | DEL prefix";
 
 fn run(arguments: &Arguments<'_>, _: &mut Session, node: &Arc<Node>) -> Step {
@@ -73,6 +74,9 @@ fn set(arguments: &Arguments<'_>, node: &Arc<Node>) -> Result<Step, Reply> {
             "ERR keys have {replicas} owners (DOT.LAYOUT STAGE REPLICAS): a larger quorum can never be met"
         )));
     }
+    if quorums.locality.is_some() {
+        node.require(Capabilities::ZONES, "has no LOCALITY")?;
+    }
     let all = node.buckets.all();
     if all.len() >= MAX_BUCKETS && !all.iter().any(|bucket| bucket.prefix == prefix) {
         return Err(Reply::error(format!(
@@ -117,7 +121,7 @@ pub(super) fn decide_named(
 }
 
 fn describe(bucket: &Bucket, node: &Node) -> Reply {
-    let Quorums { r, w, pr, pw, dw, kind, write_back, timeout_ms } = bucket.quorums;
+    let Quorums { r, w, pr, pw, dw, kind, write_back, timeout_ms, locality } = bucket.quorums;
     let text = |text: &str| Reply::copied(text.as_bytes());
     let mut settings = Vec::new();
     for (name, nodes) in [("R", r), ("W", w), ("PR", pr), ("PW", pw), ("DW", dw)] {
@@ -131,6 +135,7 @@ fn describe(bucket: &Bucket, node: &Node) -> Reply {
     };
     settings.extend(kind.map(|kind| (text(kind), Reply::Integer(1))));
     settings.extend(write_back.then(|| (text("MONOTONIC"), Reply::Integer(1))));
+    settings.extend(locality.map(|it| (text("LOCALITY"), text(zones::name_of(it)))));
     settings.extend(node.slots.bucket(&bucket.prefix).is_one.then(|| (text("ONESLOT"), Reply::Integer(1))));
     Reply::map([
         (text("prefix"), Reply::copied(&bucket.prefix)),

@@ -63,13 +63,15 @@ fn refused(why: &Refused, node: &Node) -> Reply {
     })
 }
 
-/// Returns a node's staged role, or else its committed one, or else the default.
+/// Returns a node's staged role, or else its committed one, or else the default. A declared zone replaces the
+/// default zone.
 fn role_of(node: NodeId, staged: &[LayoutChange], view: &View) -> Role {
     let wanted = staged.iter().find_map(|change| match change {
         LayoutChange::Role(other, role) if *other == node => Some(role.clone()),
         _ => None,
     });
-    wanted.or_else(|| view.members.decided().remove(&node)).unwrap_or_default()
+    let role = wanted.or_else(|| view.members.decided().remove(&node)).unwrap_or_default();
+    if role.zone == Role::default().zone { Role { zone: view.zone(node).to_owned(), ..role } } else { role }
 }
 
 /// Returns the error for a name that matches no node, or several.
@@ -165,7 +167,7 @@ fn show(node: &Node) -> Reply {
             ("node", text(view.name(*id))),
             ("id", text(id.to_string())),
             ("alive", Reply::Integer(view.alive.contains(id).into())),
-            ("zone", text(role.map_or("", |role| role.zone.as_str()))),
+            ("zone", text(role.map_or(String::new(), |_| role_of(*id, &[], &view).zone))),
             ("capacity", Reply::Integer(role.map_or(0, |role| role.capacity).into())),
             (
                 "owns",

@@ -9,7 +9,9 @@ use replica::{Answer, NodeId, Operation, PARTITIONS, PartitionId, View};
 use crate::command::dot::anti_entropy::{BEHIND_EVENTS, Lack, lacks};
 use crate::command::requests::{everywhere, everywhere_nearby};
 use crate::command::spec::{Command, IN_TURN, NO_KEYS, on_connection};
+use crate::config::zones;
 use crate::node::Node;
+use crate::node::ready::Readiness;
 use crate::request::arguments::Arguments;
 use crate::request::session::Session;
 use crate::request::step::Step;
@@ -111,6 +113,11 @@ fn describe(node: &Node, counts: &[Option<u64>], lacks: &BTreeMap<NodeId, Lack>)
         ("disk", disk(node)),
         ("scrub", scrub(node)),
         ("tasks", tasks(node)),
+        ("zone", text(view.zone(node.id))),
+        ("locality", text(zones::name_of(node.config.locality()))),
+        ("zone-sent-bytes", number(node.peers.counters.zone_bytes())),
+        ("zones", describe_zones(node, &view)),
+        ("ready", Reply::Integer(Readiness::of(node).is_ready.into())),
     ])
 }
 
@@ -118,7 +125,7 @@ fn describe(node: &Node, counts: &[Option<u64>], lacks: &BTreeMap<NodeId, Lack>)
 fn health(node: &Node, own: &Partitions, (silent, behind): (usize, usize)) -> String {
     match () {
         () if node.drain.has_begun() => "ending: shutting down after the commands in flight".to_owned(),
-        () if own.without_majority > 0 => {
+        () if own.without_majority > 0 && !Readiness::of(node).serves_its_zone => {
             format!("bad: {} partitions have too few reachable owners for a quorum", own.without_majority)
         }
         () if node.disk.has_met_damage() => {
@@ -126,6 +133,12 @@ fn health(node: &Node, own: &Partitions, (silent, behind): (usize, usize)) -> St
         }
         () if node.is_busy() => {
             "bad: the disk backlog is over its limit (backlog-bytes), and writes are refused".to_owned()
+        }
+        () if own.without_majority > 0 => {
+            let silent = some(silent, "one member does not answer", "members do not answer");
+            format!(
+                "fair: {silent}: this zone serves its local requests, and those that need a majority of all owners fail"
+            )
         }
         () if silent > 0 => {
             let silent = some(silent, "one member does not answer", "members do not answer");
@@ -162,6 +175,20 @@ fn tasks(node: &Node) -> Reply {
             ("rounds", number(task.rounds)),
             ("idle-ms", task.finished.map_or(Reply::Null, |at| number(at.elapsed().as_millis() as u64))),
             ("error", task.error.map_or(Reply::Null, text)),
+        ])
+    });
+    Reply::Array(described.collect())
+}
+
+fn describe_zones(node: &Node, view: &View) -> Reply {
+    let described = node.zone_lags.all(view).into_iter().map(|(zone, lag)| {
+        let nodes = || view.members.current().map(|(id, _)| *id).filter(|id| view.zone(*id) == zone);
+        named([
+            ("zone", text(zone)),
+            ("nodes", Reply::Array(nodes().map(|id| text(view.name(id))).collect())),
+            ("reachable", Reply::count(nodes().filter(|id| view.alive.contains(id)).count())),
+            ("lag-seconds", Reply::Double(lag.ms as f64 / 1_000.0)),
+            ("lag-bytes", number(lag.bytes)),
         ])
     });
     Reply::Array(described.collect())

@@ -20,7 +20,7 @@ pub(crate) static COMMANDS: &[Command] = &[
         &["movablekeys", "noscript"],
         KeySpec::Inner,
         "dot",
-        "[R n] [W n] [PR n] [PW n] [DW n] [STRICT|SLOPPY] [MONOTONIC] [TIMEOUT ms] [RECEIPT] command ..: runs a command with these quorums; without a command, sets them for this connection.",
+        "[R n] [W n] [PR n] [PW n] [DW n] [STRICT|SLOPPY] [MONOTONIC] [LOCALITY ZONE|CLUSTER] [TIMEOUT ms] [RECEIPT] command ..: runs a command with these quorums; without a command, sets them for this connection.",
         with,
     ),
     on_connection(

@@ -4,6 +4,7 @@
 const COLOURS = ["#2f7fd8", "#e08a1e", "#2e9e6b", "#c2478d", "#7a62d3", "#a8852a", "#1f9fb5", "#d2553f", "#6b8e23", "#8c6b5a"];
 const MERGES_SHOWN = 100;
 const STATUS_EVERY_MS = 2000;
+const LATE_S = 2;
 const ROWS_SHOWN = 500;
 const PAGES_AT_ONCE = 50;
 const SHOW_AGAIN_MS = 1000;
@@ -94,8 +95,12 @@ function duration(seconds) {
   return `${Math.floor(seconds / size)} ${unit}`;
 }
 
-/** The place of the first owner that answers. */
-const coordinatorIn = (status) => (owners) => owners.find((place) => status.members[place].alive);
+/** The place of the first owner that answers, in this node's zone if requests are local. */
+const coordinatorIn = (status) => (owners) => {
+  const live = owners.filter((place) => status.members[place].alive);
+  const zone = status.locality === "zone" && status.members.find((member) => member.name === status.node)?.zone;
+  return live.find((place) => status.members[place].zone === zone) ?? live[0];
+};
 
 /** Outside a path per run of partitions with the same coordinator, inside each node's share of them. */
 function ring(status) {
@@ -179,6 +184,29 @@ function members(status) {
   by("placement").textContent = status.layout && status.layout.placement ? `Placement: ${status.layout.placement}.` : "";
 }
 
+/** Shows a card for each zone, with the lag to it and a switch that cuts it off. */
+function zones(status) {
+  const all = status.zones ?? [];
+  by("regions").hidden = all.length < 2;
+  const card = ({ zone, nodes, reachable, "lag-seconds": seconds, "lag-bytes": bytes }) => {
+    const isCut = nodes.every((name) => status.faults.cut.includes(name));
+    const rest = status.faults.cut.filter((name) => !nodes.includes(name));
+    const cut = isCut ? rest : [...rest, ...nodes];
+    const toggle = element("input", {
+      type: "checkbox", role: "switch", checked: !isCut, "data-is": `zone ${zone}`, "aria-label": `${zone} is connected`,
+      onchange: () => (cut.length ? fault("CUT", ...cut) : fault("HEAL")),
+    });
+    const lag = nodes.includes(status.node) ? "this node's zone" : `lag ${Number(seconds).toFixed(2)} s, ${bytes.toLocaleString()} bytes`;
+    const members = nodes.flatMap((name) => [mark(status.members.findIndex((member) => member.name === name)), `${name} `]);
+    return element("li", {}, element("h3", {}, zone), element("p", {}, ...members),
+      element("p", { class: reachable === nodes.length ? "good" : "bad" }, `${reachable} of ${nodes.length} reachable`),
+      element("p", { class: seconds >= LATE_S ? "warn" : "quiet" }, lag),
+      status.faults.allowed ? element("label", {}, toggle, " connected") : null);
+  };
+  replace(by("zones"), ...all.map(card));
+  by("locality").textContent = `Locality: ${status.locality}. Lag counts the writes that this node holds and the zone has not confirmed.`;
+}
+
 /** A dot in a node's colour: styles come from scripts here, as the page's policy allows no others. */
 function mark(place) {
   const made = element("span", { class: "dot" });
@@ -205,6 +233,7 @@ async function refresh() {
     figures(status);
     ring(status);
     members(status);
+    zones(status);
     const [verdict, why] = (status.health || "good").split(/: (.*)/s);
     trouble(why ? `Health, as seen by this node: ${why}` : "", true, verdict === "fair");
     if (wasStale) {

@@ -215,6 +215,7 @@ impl WorkerRef {
             disk.limit_memory(cache_bytes(&worker.node));
         }
         worker.handle(Event::Tick);
+        let now_ms = worker.now_at(Instant::now()).mono_ms;
         let core = &mut worker.shards.lock(worker.index).core;
         worker.node.memory.note(worker.index, core.usage());
         worker.node.memory.note_keys(worker.index, core.live_keys());
@@ -222,6 +223,7 @@ impl WorkerRef {
         worker.node.stats.hedge(core.take_hedges());
         let standing = core.take_standing();
         worker.node.peers.note_standing(std::mem::replace(&mut worker.standing_bytes, standing.bytes), standing);
+        worker.node.zone_lags.note(worker.index, core.zone_lag(now_ms));
         worker.node.scrubs.note(worker.index, core.scrubs());
     }
 }

@@ -148,7 +148,7 @@ impl Source<'_> {
             for [name, value] in items(named(bucket, "settings")?).as_chunks().0 {
                 let is_switch = [&b"STRICT"[..], b"SLOPPY", b"MONOTONIC", b"ONESLOT"].contains(&bytes(name));
                 command.push(bytes(name).to_vec());
-                command.extend((!is_switch).then(|| number(value).to_string().into_bytes()));
+                command.extend((!is_switch).then(|| text(value).into_bytes()));
             }
             Some(command)
         });

@@ -1,0 +1,139 @@
+//! Replication between zones: a delta crosses to each zone once, and the lag to each zone is measured.
+
+use std::collections::BTreeMap;
+
+use crate::context::Context;
+use crate::core::replicate::bytes_of;
+use crate::core::{Action, Core, Step};
+use crate::id::{NodeId, PartitionId};
+use crate::layout::View;
+use crate::message::{Change, Message, Ticket};
+use crate::quorum::{AckLevel, Route};
+
+/// The writes that this node holds and that no replica in another zone has confirmed.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct ZoneLag {
+    /// The time for which the oldest has been waiting for its confirmation. Writes are sampled once a second.
+    pub ms: u64,
+    /// An estimate of their size, from their number and the mean size of recent writes.
+    pub bytes: u64,
+}
+
+impl ZoneLag {
+    /// Adds the lag of other partitions.
+    pub fn add(&mut self, other: Self) {
+        (self.ms, self.bytes) = (self.ms.max(other.ms), self.bytes.saturating_add(other.bytes));
+    }
+}
+
+/// The state from which lag is computed.
+#[derive(Debug, Default)]
+pub(super) struct LagProbes {
+    /// For each partition and zone, a local clock that the zone has yet to confirm, and the time of that sample.
+    waiting: BTreeMap<PartitionId, BTreeMap<String, (Context, u64)>>,
+    /// Decaying sums over recent deltas.
+    events: u64,
+    bytes: u64,
+}
+
+impl LagProbes {
+    /// The assumed size of an event before any is seen.
+    const USUAL_BYTES: u64 = 128;
+    /// The sums are halved at this many events.
+    const WINDOW: u64 = 1 << 16;
+
+    pub(super) fn weigh(&mut self, changes: &[Change]) {
+        let shift = u32::from(self.events > Self::WINDOW);
+        self.events = (self.events >> shift) + changes.len() as u64;
+        self.bytes = (self.bytes >> shift) + bytes_of(changes);
+    }
+}
+
+impl Core {
+    /// Sends a delta to the zones that take no part in its request, through one replica of each.
+    pub(super) fn send_to_other_zones(&self, step: &mut Step<'_>, route: Route, changes: &[Change]) {
+        for (relay, rest) in self.view.iter().flat_map(|view| view.relays(route)) {
+            let delta = match rest.is_empty() {
+                true => Message::Delta(Ticket::NOBODY, route.partition, AckLevel::Memory, changes.to_vec()),
+                false => Message::Relay(route.partition, rest.into_vec(), changes.to_vec()),
+            };
+            step.out.push(Action::Send(relay, delta));
+        }
+    }
+
+    pub(super) fn on_relay(
+        &mut self,
+        step: &mut Step<'_>,
+        from: NodeId,
+        partition: PartitionId,
+        rest: &[NodeId],
+        changes: Vec<Change>,
+    ) {
+        let replicas = self.view.iter().flat_map(|view| view.replicas(partition).all());
+        for node in replicas.filter(|node| *node != self.me.node && rest.contains(node)) {
+            let delta = Message::Delta(Ticket::NOBODY, partition, AckLevel::Memory, changes.clone());
+            step.out.push(Action::Send(node, delta));
+        }
+        self.on_delta(step, (from, from), Ticket::NOBODY, partition, AckLevel::Memory, changes);
+    }
+
+    /// Returns whether this node leaves it to its zone's relay to pull what another zone has just reported. It pulls
+    /// itself if it still lacks events at the next report.
+    pub(super) fn leaves_pull_to_relay(&self, view: &View, partition: PartitionId, from: NodeId) -> bool {
+        let is_behind_relay = view.has_zones()
+            && view.is_remote(from)
+            && view.relay(partition, view.zone(view.me)).is_some_and(|relay| relay != view.me);
+        let slot = self.partitions[usize::from(partition.number())].as_ref().filter(|_| is_behind_relay);
+        slot.is_some_and(|slot| slot.peers.get(&from).is_none_or(|peer| slot.clock().has_all_of(&peer.clock)))
+    }
+
+    /// Tells the replicas of this zone that events have arrived from another.
+    pub(super) fn tell_own_zone(&mut self, step: &mut Step<'_>, view: &View, partition: PartitionId) {
+        let is_near = |node: &NodeId| *node != view.me && !view.is_remote(*node) && view.alive.contains(node);
+        for node in view.replicas(partition).all().filter(is_near) {
+            self.tell(step, view, partition, node, false);
+        }
+    }
+
+    /// Drops the samples that their zones have confirmed. With `now_ms`, takes a new one for each zone that is behind.
+    pub(super) fn probe_lag(&mut self, view: &View, partition: PartitionId, now_ms: Option<u64>) {
+        if !view.has_zones() && self.lag.waiting.is_empty() {
+            return;
+        }
+        let Some(slot) = self.partitions[usize::from(partition.number())].as_ref() else { return };
+        let remote = || view.replicas(partition).all().filter(|node| view.is_remote(*node));
+        let lacks = |zone: &str, clock: &Context| {
+            let mut nodes = remote().filter(|node| view.zone(*node) == zone).peekable();
+            let has = |node: NodeId| slot.peers.get(&node).is_some_and(|peer| peer.clock.has_all_of(clock));
+            !clock.is_empty() && nodes.peek().is_some() && !nodes.any(has)
+        };
+        let mut waiting = self.lag.waiting.remove(&partition).unwrap_or_default();
+        waiting.retain(|zone, (clock, _)| slot.holds_anything() && lacks(zone, clock));
+        for zone in remote().map(|node| view.zone(node)) {
+            if let Some(now_ms) = now_ms.filter(|_| !waiting.contains_key(zone) && lacks(zone, slot.clock())) {
+                waiting.insert(zone.to_owned(), (slot.clock().clone(), now_ms));
+            }
+        }
+        self.lag.waiting.extend((!waiting.is_empty()).then_some((partition, waiting)));
+    }
+
+    /// Returns the lag to each zone that has any. O(partitions that lag).
+    #[must_use]
+    pub fn zone_lag(&self, now_ms: u64) -> BTreeMap<String, ZoneLag> {
+        let mut all: BTreeMap<String, ZoneLag> = BTreeMap::new();
+        let event_bytes = self.lag.bytes.checked_div(self.lag.events).unwrap_or(LagProbes::USUAL_BYTES);
+        for (partition, waiting) in &self.lag.waiting {
+            let (Some(view), Some(slot)) = (&self.view, &self.partitions[usize::from(partition.number())]) else {
+                continue;
+            };
+            for (zone, (_, since_ms)) in waiting {
+                let peers = slot.peers.iter().filter(|(node, _)| view.zone(**node) == zone);
+                let events = peers.map(|(_, peer)| peer.clock.lacking(slot.clock()).events()).min();
+                let bytes = events.unwrap_or_else(|| slot.clock().events()).saturating_mul(event_bytes);
+                all.entry(zone.clone()).or_default().add(ZoneLag { ms: now_ms.saturating_sub(*since_ms), bytes });
+            }
+        }
+        all
+    }
+}

@@ -1,0 +1,136 @@
+//! Zones: where each member is, and the owners that serve requests with [`Locality::Zone`].
+//!
+//! Such a request runs the usual protocol on a smaller preference list: the replicas in this node's zone, or, if none
+//! of those is a live owner, the replicas in the zone of the first live owner.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use crate::id::{NodeId, PartitionId};
+use crate::layout::{ByLayout, Replicas, View};
+use crate::placement::DEFAULT_ZONE;
+use crate::quorum::{Locality, Nodes, Route};
+
+/// The zones of the current members.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Zones {
+    /// The zones that nodes have declared. They take precedence over the roles in a layout.
+    pub(super) declared: Arc<BTreeMap<NodeId, String>>,
+    /// The zone of each current member.
+    of: Arc<BTreeMap<NodeId, Arc<str>>>,
+    /// Each partition's replicas for [`Locality::Zone`]; `None` if all members are in one zone.
+    local: Option<Arc<[Arc<Replicas>]>>,
+}
+
+impl Replicas {
+    /// Returns the replicas in one zone.
+    fn within(&self, zone: &Arc<str>, is_in: impl Fn(&NodeId) -> bool) -> Self {
+        let of = |nodes: &Vec<NodeId>| nodes.iter().copied().filter(&is_in).collect::<Vec<_>>();
+        let by_layout = self.by_layout.iter().map(|layout| {
+            let (quorum, targets) = (of(&layout.quorum), of(&layout.targets));
+            ByLayout { lost: layout.lost.min(targets.len().saturating_sub(quorum.len())), quorum, targets }
+        });
+        Self {
+            serving: of(&self.serving),
+            filling: of(&self.filling),
+            former: of(&self.former),
+            by_layout: by_layout.filter(|layout| !layout.quorum.is_empty()).collect(),
+            zone: Some(Arc::clone(zone)),
+        }
+    }
+}
+
+impl View {
+    /// Returns the view with the zones that nodes have declared. Other nodes are in the zones of their roles.
+    #[must_use]
+    pub fn with_zones(mut self, declared: BTreeMap<NodeId, String>) -> Self {
+        self.zones.declared = Arc::new(declared);
+        self.with_members_located()
+    }
+
+    pub(super) fn with_members_located(mut self) -> Self {
+        let roles = if self.members.layouts.iter().len() > 0 { self.members.decided() } else { BTreeMap::new() };
+        let zone = |node: &NodeId| self.zones.declared.get(node).or(roles.get(node).map(|role| &role.zone));
+        let zones = self.members.current().map(|(node, _)| (*node, zone(node).map_or(DEFAULT_ZONE, |it| it).into()));
+        self.zones.of = Arc::new(zones.collect());
+        self.with_local_replicas()
+    }
+
+    pub(super) fn with_local_replicas(mut self) -> Self {
+        let mut zones = self.zones.of.values();
+        let are_several = zones.next().is_some_and(|first| zones.any(|zone| zone != first));
+        let mut known: BTreeMap<&Replicas, Arc<Replicas>> = BTreeMap::new();
+        let local = self.replicas.iter().map(|all| Arc::clone(known.entry(all).or_insert_with(|| self.nearest(all))));
+        self.zones.local = are_several.then(|| local.collect());
+        self
+    }
+
+    fn nearest(&self, all: &Arc<Replicas>) -> Arc<Replicas> {
+        let live = || all.serving.iter().filter(|node| self.alive.contains(node));
+        match live().find(|node| !self.is_remote(**node)).or(live().next()).and_then(|node| self.zones.of.get(node)) {
+            Some(zone) => Arc::new(all.within(zone, |node| self.zone(*node) == &**zone)),
+            None => Arc::clone(all),
+        }
+    }
+
+    /// Returns a member's zone.
+    #[must_use]
+    pub fn zone(&self, node: NodeId) -> &str {
+        self.zones.of.get(&node).map_or(DEFAULT_ZONE, |zone| zone)
+    }
+
+    /// Returns the zones that have members.
+    #[must_use]
+    pub fn zones(&self) -> BTreeSet<&str> {
+        self.zones.of.values().map(|zone| &**zone).collect()
+    }
+
+    /// Returns whether the members are in more than one zone.
+    #[must_use]
+    pub fn has_zones(&self) -> bool {
+        self.zones.local.is_some()
+    }
+
+    /// Returns whether a member is in another zone than this node.
+    #[must_use]
+    pub fn is_remote(&self, node: NodeId) -> bool {
+        self.zone(node) != self.zone(self.me)
+    }
+
+    /// Returns the replicas of a partition that take part in this node's requests of a locality.
+    #[must_use]
+    pub fn replicas_for(&self, partition: PartitionId, locality: Locality) -> &Replicas {
+        match (locality, &self.zones.local) {
+            (Locality::Zone, Some(local)) => &local[usize::from(partition.number())],
+            _ => self.replicas(partition),
+        }
+    }
+
+    /// Returns the coordinator of this node's requests of a locality.
+    #[must_use]
+    pub fn coordinator_for(&self, partition: PartitionId, locality: Locality) -> Option<NodeId> {
+        self.replicas_for(partition, locality).serving.iter().copied().find(|node| self.alive.contains(node))
+    }
+
+    pub(crate) fn on(&self, route: Route) -> &Replicas {
+        self.replicas_for(route.partition, route.locality)
+    }
+
+    /// Returns the replica through which a zone receives the deltas of other zones: its first live one, if any is.
+    pub(crate) fn relay(&self, partition: PartitionId, zone: &str) -> Option<NodeId> {
+        let of_zone = self.replicas(partition).all().filter(|node| self.zone(*node) == zone);
+        of_zone.min_by_key(|node| !self.alive.contains(node))
+    }
+
+    /// Returns each relay of a zone that takes no part in a request, with the other replicas of that zone.
+    pub(crate) fn relays(&self, route: Route) -> impl Iterator<Item = (NodeId, Nodes)> + '_ {
+        let (all, own) = (self.replicas(route.partition), self.on(route).zone.as_deref());
+        let is_relay = move |node: &NodeId| {
+            own.is_some_and(|own| own != self.zone(*node))
+                && self.relay(route.partition, self.zone(*node)) == Some(*node)
+        };
+        all.all().filter(is_relay).map(move |relay| {
+            (relay, all.all().filter(|node| *node != relay && self.zone(*node) == self.zone(relay)).collect())
+        })
+    }
+}

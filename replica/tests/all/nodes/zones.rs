@@ -1,0 +1,130 @@
+//! Requests that stay in their zone, and the deltas that leave it.
+
+use replica::{
+    Answer, Context, Event, Failure, Locality, Message, NodeId, Operation, Part, Quorum, Read, Request, RequestId,
+    Settings, Write,
+};
+
+use crate::nodes::support::{Nodes, partition, request};
+
+fn local(operation: Operation) -> Request {
+    Request { quorum: Quorum { locality: Locality::Zone, ..Quorum::default() }, ..request("k", operation) }
+}
+
+fn set() -> Request {
+    local(Operation::Write(Write::Set(vec![7; 1_000])))
+}
+
+fn get() -> Request {
+    local(Operation::Read(Read::All))
+}
+
+/// The nodes in the receipt of the only answer.
+fn holders(answers: &[(RequestId, Answer)], part: Part) -> Vec<NodeId> {
+    match answers {
+        [(_, Answer::Written(written))] => written.receipt.nodes(part).collect(),
+        [(_, Answer::Found(found))] => found.receipt.nodes(part).collect(),
+        other => panic!("{other:?}"),
+    }
+}
+
+/// Owners 0 and 1 are in the west. Owner 2 and node 3 are in the east.
+fn two_zones() -> Nodes {
+    Nodes::new(4, Settings::default()).in_zones("wwee")
+}
+
+#[test]
+fn a_zone_answers_while_the_other_is_silent_and_nobody_knows() {
+    let mut nodes = two_zones();
+    nodes.up_unseen(&[2, 3]);
+    for request in [set(), get()] {
+        assert_eq!(holders(&nodes.ask(3, request), Part::Owner), [nodes.id(2)]);
+    }
+    nodes.up_unseen(&[0, 1]);
+    for request in [set(), get()] {
+        let holders = holders(&nodes.ask(1, request), Part::Owner);
+        assert!(holders.len() == 2 && holders.contains(&nodes.id(0)) && holders.contains(&nodes.id(1)));
+    }
+    let three = Request { quorum: Quorum { nodes: Some(3), ..set().quorum }, ..set() };
+    assert!(matches!(nodes.ask(0, three)[..], [(_, Answer::Failed(Failure::TooManyOwners { owners: 2 }))]));
+}
+
+#[test]
+fn a_delta_crosses_to_a_zone_once_and_is_spread_there() {
+    let mut nodes = two_zones();
+    let sent = nodes.handle(2, Event::Client(RequestId(9), set()));
+    assert!(matches!(&sent[..], [(to, Message::Relay(_, rest, _))] if *to == nodes.id(0) && *rest == [nodes.id(1)]));
+    nodes.deliver(2, sent);
+    assert_eq!((nodes.contents(1).cells.len(), nodes.contents(1)), (1, nodes.contents(2)));
+    nodes.up(&[1, 2, 3]);
+    nodes.ask(2, set());
+    assert_eq!(nodes.contents(1), nodes.contents(2), "the next replica takes the place of a dead relay");
+}
+
+#[test]
+fn missed_writes_cross_to_a_zone_once() {
+    let mut nodes = two_zones();
+    nodes.up_unseen(&[2]);
+    nodes.ask(2, set());
+    let clocks: Vec<_> = (0..10).flat_map(|_| nodes.handle(2, Event::Tick)).collect();
+    let (to_second, to_relay): (Vec<_>, Vec<_>) = clocks.into_iter().partition(|(to, _)| *to == nodes.id(1));
+    let report = Event::Peer(nodes.id(2), to_second[0].1.clone());
+    let pulls = |sent: Vec<(NodeId, Message)>| sent.iter().any(|(_, it)| matches!(it, Message::Pull(..)));
+    assert!(!pulls(nodes.handle(1, report.clone())));
+    assert!(pulls(nodes.handle(1, report)), "it does not wait for the relay twice");
+    nodes.sleep(3_000);
+    nodes.up_unseen(&[1]);
+    nodes.pass_time(10);
+    nodes.up_unseen(&[0, 1, 2]);
+    nodes.deliver(2, to_relay);
+    assert_eq!(nodes.contents(1), nodes.contents(2), "the relay tells its zone at once");
+}
+
+#[test]
+fn without_a_local_owner_another_zone_coordinates_and_only_neighbours_stand_in() {
+    let mut nodes = two_zones();
+    nodes.up(&[0, 1, 3]);
+    assert_eq!(holders(&nodes.ask(3, set()), Part::Owner), [nodes.id(0), nodes.id(1)]);
+    nodes.up(&[0, 2, 3]);
+    assert_eq!(holders(&nodes.ask(0, set()), Part::StandIn), []);
+    let mut nodes = Nodes::new(4, Settings::default()).in_zones("wwew");
+    nodes.up(&[0, 2, 3]);
+    assert_eq!(holders(&nodes.ask(0, set()), Part::StandIn), [nodes.id(3)]);
+}
+
+#[test]
+fn an_owner_that_streams_from_another_zone_still_answers_for_its_own() {
+    let mut nodes = two_zones();
+    nodes.ask(2, set());
+    nodes.up_unseen(&[2]);
+    nodes.handle_quietly(2, Event::Peer(nodes.id(0), Message::MustStream(partition())));
+    assert_eq!(holders(&nodes.ask(2, get()), Part::Owner), [nodes.id(2)]);
+}
+
+#[test]
+fn a_session_waits_for_its_writes_in_another_zone() {
+    let mut nodes = two_zones();
+    nodes.up_unseen(&[2]);
+    let answers = nodes.ask(2, Request { session: Some(Box::new(Context::new())), ..set() });
+    let [(_, Answer::Written(written))] = &answers[..] else { panic!("{answers:?}") };
+    nodes.up_unseen(&[0, 1, 2]);
+    let cells = |answers: Vec<(RequestId, Answer)>| match &answers[..] {
+        [(_, Answer::Found(found))] => found.cells.len(),
+        other => panic!("{other:?}"),
+    };
+    assert_eq!(cells(nodes.ask(0, get())), 0);
+    assert_eq!(cells(nodes.ask(0, Request { session: written.seen.clone(), ..get() })), 1);
+}
+
+#[test]
+fn lag_grows_while_a_zone_is_cut_off_and_ends_when_it_has_confirmed() {
+    let mut nodes = two_zones();
+    nodes.up(&[2]);
+    (0..5).for_each(|_| drop(nodes.ask(2, set())));
+    nodes.pass_time(100);
+    let lag = nodes.zone_lag(2)["w"];
+    assert!((9_000..=10_000).contains(&lag.ms) && (5_000..7_000).contains(&lag.bytes), "{lag:?}");
+    nodes.up(&[0, 1, 2, 3]);
+    nodes.pass_time(30);
+    assert!(nodes.zone_lag(2).is_empty());
+}

@@ -1,0 +1,213 @@
+//! The frames that wait to be written to a lane. On a link to another zone, deltas wait briefly and share a frame.
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use crate::peer::credit::{FRAME_COSTS_BYTES, UnderWay, charge};
+use crate::peer::frame::{HEAD_BYTES, TURN, TURN_MESSAGES, end};
+
+/// The longest time that a delta for another zone waits for more.
+const LINGER_TIME: Duration = Duration::from_millis(5);
+/// The size up to which frames are merged.
+const BATCH_BYTES: usize = 64 * 1024;
+
+/// A frame that waits to be sent.
+pub(super) struct Waiting {
+    /// The earliest time to send it.
+    pub(super) due: Instant,
+    /// The latest time to send it.
+    pub(super) until: Instant,
+    /// The number of its messages for workers, which may be behind.
+    pub(super) messages: usize,
+    /// Whether it may wait for a batch.
+    pub(super) lingers: bool,
+    pub(super) bytes: Vec<u8>,
+}
+
+impl Waiting {
+    /// Returns its size in the queue.
+    pub(super) fn size(&self) -> usize {
+        self.bytes.len() + FRAME_COSTS_BYTES
+    }
+
+    /// Returns the credit that it costs.
+    pub(super) fn charge(&self) -> usize {
+        charge(self.bytes.len(), self.messages)
+    }
+
+    /// Returns its encoded messages, if they can be appended to those of another frame.
+    fn turn(&self) -> Option<&[u8]> {
+        self.bytes.get(HEAD_BYTES..)?.strip_prefix(&[TURN])
+    }
+}
+
+/// Dequeued frames: those that wait for credit, and those that need none.
+#[derive(Default)]
+pub(super) struct PendingFrames {
+    for_workers: VecDeque<Waiting>,
+    others: VecDeque<Waiting>,
+}
+
+impl PendingFrames {
+    pub(super) fn add(&mut self, frames: impl Iterator<Item = Waiting>) {
+        for frame in frames {
+            if frame.messages > 0 { &mut self.for_workers } else { &mut self.others }.push_back(frame);
+        }
+    }
+
+    /// Takes the next frame that may be sent or has timed out, in arrival order as far as credit allows.
+    ///
+    /// # Errors
+    /// The time at which one will be ready, if that depends on time alone.
+    pub(super) fn next(&mut self, under_way: &UnderWay, now: Instant) -> Result<Waiting, Option<Instant>> {
+        let may_go = |frame: &&Waiting| under_way.has_room(frame.charge()) || frame.until < now;
+        let for_worker = self.for_workers.front().filter(may_go).map(|frame| self.ready_at(frame));
+        let (ready_at, queue) = match (for_worker, self.others.front().map(|frame| frame.due)) {
+            (Some(ready_at), other) if other.is_none_or(|other| ready_at <= other) => {
+                (Some(ready_at), &mut self.for_workers)
+            }
+            (_, other) => (other, &mut self.others),
+        };
+        queue.pop_front_if(|_| ready_at.is_some_and(|at| at <= now)).ok_or(ready_at)
+    }
+
+    /// A frame lingers only until one that does not is due behind it.
+    fn ready_at(&self, first: &Waiting) -> Instant {
+        let last = first.due + LINGER_TIME;
+        let urgent = self.for_workers.iter().take_while(|frame| frame.due < last).find(|frame| !frame.lingers);
+        urgent.map_or(last, |urgent| urgent.due.max(first.due))
+    }
+
+    /// Appends the messages of the following frames that are due. Returns their size in the queue.
+    pub(super) fn merge_into(&mut self, frame: &mut Waiting, under_way: &UnderWay, now: Instant) -> usize {
+        let mut merged_bytes = 0;
+        while let Some(next) = self.for_workers.front().filter(|next| (next.due..=next.until).contains(&now))
+            && let Some(more) = frame.turn().and(next.turn())
+            && let (bytes, messages) = (frame.bytes.len() + more.len(), frame.messages + next.messages)
+            && bytes <= BATCH_BYTES
+            && messages <= TURN_MESSAGES
+            && under_way.has_room(charge(bytes, messages))
+        {
+            frame.bytes.extend_from_slice(more);
+            (frame.messages, merged_bytes) = (messages, merged_bytes + next.size());
+            self.for_workers.pop_front();
+        }
+        if merged_bytes > 0 {
+            frame.bytes = end(std::mem::take(&mut frame.bytes));
+        }
+        merged_bytes
+    }
+
+    pub(super) fn bytes(&self) -> usize {
+        self.for_workers.iter().chain(&self.others).map(Waiting::size).sum()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use replica::{AckLevel, Capabilities, Message, PartitionId, Ticket};
+    use tokio::io::AsyncWriteExt as _;
+    use tokio::time::{sleep, timeout};
+
+    use super::*;
+    use crate::peer::frame::{PeerFrame, Received, begin, read};
+    use crate::peer::lane::{Lane, LaneSender, lane};
+    use crate::peer::sequence::Sequence;
+    use crate::peer::{Counters, turn};
+
+    /// The receiving end of a lane, which sends heartbeats and returns no credit.
+    struct Far(tokio::io::ReadHalf<tokio::io::DuplexStream>, Sequence);
+
+    impl Far {
+        async fn next(&mut self) -> (Received, usize) {
+            read(&mut self.0, &mut self.1, || usize::MAX).await.unwrap()
+        }
+
+        async fn messages(&mut self) -> (usize, usize) {
+            let (Received::Messages(messages), bytes) = self.next().await else { panic!("no messages") };
+            (messages.len(), bytes)
+        }
+    }
+
+    async fn on_link(is_remote: bool, may_be_quiet: bool, test: impl AsyncFnOnce(&LaneSender, &mut Far, &Counters)) {
+        let ((sender, mut queue), (near, far)) = (lane(Lane::Requests), tokio::io::duplex(1 << 20));
+        let (counters, sequence) = (Counters::default(), || Sequence::new(1, Capabilities::OURS));
+        let (far, mut back) = tokio::io::split(far);
+        queue.set_up(Some(Capabilities::OURS));
+        sender.classify(is_remote, may_be_quiet);
+        let beats = async {
+            while back.write_all(&[0; 8]).await.is_ok() {
+                sleep(Duration::from_secs(1)).await;
+            }
+        };
+        let mut far = Far(far, sequence());
+        tokio::select! {
+            ended = queue.pump(near, sequence(), &counters) => panic!("{ended:?}"),
+            () = beats => panic!("the lane closed"),
+            () = test(&sender, &mut far, &counters) => {}
+        }
+    }
+
+    /// Sends a delta in a frame of its own, and returns whether there was room.
+    fn send(sender: &LaneSender, ticket: Ticket) -> bool {
+        let (delta, mut is_in) = (Message::Delta(ticket, PartitionId::of_slot(0), AckLevel::Memory, Vec::new()), false);
+        turn::pack([&delta].into_iter(), Capabilities::OURS, |_, frame| is_in = sender.send(frame, Duration::ZERO));
+        is_in
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn deltas_to_another_zone_share_a_compressed_frame_and_a_request_does_not_wait() {
+        on_link(true, false, async |sender, far, counters| {
+            let began = Instant::now();
+            (0..100).for_each(|_| assert!(send(sender, Ticket::NOBODY)));
+            let (messages, bytes) = far.messages().await;
+            assert!(messages == 100 && began.elapsed() == LINGER_TIME);
+            assert!(counters.zone_bytes() * 5 < bytes as u64, "{} of {bytes}", counters.zone_bytes());
+            assert!(send(sender, Ticket::NOBODY) && send(sender, Ticket(1)));
+            assert!(far.messages().await.0 == 2 && began.elapsed() == LINGER_TIME);
+        })
+        .await;
+        on_link(false, false, async |sender, far, _| {
+            assert!(send(sender, Ticket::NOBODY) && send(sender, Ticket::NOBODY));
+            assert_eq!(far.messages().await.0, 1);
+        })
+        .await;
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_zone_that_takes_nothing_fills_a_bounded_queue() {
+        on_link(true, false, async |sender, _, _| {
+            for _ in 0..20_000 {
+                if !(0..256).all(|_| send(sender, Ticket::NOBODY)) {
+                    return assert!(sender.queued_bytes() <= 128 << 20);
+                }
+                tokio::task::yield_now().await;
+            }
+            panic!("{} bytes are queued", sender.queued_bytes());
+        })
+        .await;
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn an_idle_lane_to_a_stranger_sends_nothing_until_it_is_used() {
+        on_link(false, true, async |sender, far, _| {
+            assert!(matches!(far.next().await.0, Received::Other(PeerFrame::Quiet)));
+            assert!(timeout(Duration::from_secs(60), tokio::io::AsyncReadExt::read_u8(&mut far.0)).await.is_err());
+            assert!(send(sender, Ticket(1)) && far.messages().await.0 == 1);
+            assert!(matches!(far.next().await.0, Received::Other(PeerFrame::Quiet)));
+        })
+        .await;
+    }
+
+    #[tokio::test]
+    async fn a_compressed_frame_that_is_damaged_or_announces_too_much_is_refused() {
+        let large = lz4_flex::compress_prepend_size(&vec![0; 2 << 20]);
+        for (block, why) in [(&large[..], "over the limit"), (&[9, 0, 0, 0, 0xff], "decompress"), (&[], "decompress")] {
+            let frame = end([&begin(&PeerFrame::Compressed, 0), block].concat());
+            let refused = read(&mut &frame[..], &mut Sequence::of_greeting(), || usize::MAX).await.err().unwrap();
+            assert!(refused.to_string().contains(why), "{refused}");
+        }
+    }
+}

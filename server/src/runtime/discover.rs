@@ -1,0 +1,185 @@
+//! Discovery: finds a member at the `--join` addresses, and finds members again that have restarted at other addresses.
+
+use std::collections::BTreeSet;
+use std::net::SocketAddr;
+use std::sync::{Arc, PoisonError};
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use replica::{Cluster, NodeId, Undecided};
+use tokio::net::lookup_host;
+use tokio::time::{Instant, sleep, timeout};
+
+use crate::config::ServeOptions;
+use crate::error::Error;
+use crate::keyspace::slots;
+use crate::net::address::{Place, is_of_this_machine};
+use crate::node::Node;
+use crate::peer::lane::Lane;
+use crate::peer::{REDIAL_TIME, REFUSED_TIME};
+use crate::runtime::dial::{Met, dial};
+use crate::runtime::listen::cannot_reach;
+
+/// How long a new node looks for a member.
+const JOIN_TIME: Duration = Duration::from_secs(10);
+/// The pause between two searches for silent members.
+const SEARCH_TIME: Duration = Duration::from_secs(1);
+/// How long a search waits for the resolver.
+const RESOLVE_TIME: Duration = Duration::from_secs(5);
+/// The name under which nodes declare their advertised host names in the cluster metadata.
+const HOST: &[u8] = b"node:host";
+
+/// Declares a starting node's zone and host name. A founder also sets the number of replicas in each zone.
+pub(crate) fn introduce(
+    cluster: &mut Cluster,
+    options: &ServeOptions,
+    peer_address: SocketAddr,
+    is_founder: bool,
+) -> Result<(), Error> {
+    // `Cluster::start` publishes the result.
+    let out = &mut Vec::new();
+    let refused = |flag: &'static str| move |why: Undecided| Error::Setting(flag.to_owned(), why.to_string());
+    if let Some(zone) = &options.zone {
+        cluster.set_zone(zone, out).map_err(refused("--zone"))?;
+    }
+    if let Some(replicas) =
+        options.replicas_per_zone.filter(|it| is_founder && cluster.replicas_per_zone() != Some(*it))
+    {
+        cluster.set_replicas_per_zone(replicas, out).map_err(refused("--replicas-per-zone"))?;
+    }
+    let name = options.advertised_name(peer_address.port()).map(|place| place.to_string());
+    cluster.declare(HOST, name.as_ref().map(String::as_bytes), out).map_err(refused("--advertise"))
+}
+
+async fn resolve(place: &Place) -> Result<Vec<SocketAddr>, Error> {
+    let found = timeout(RESOLVE_TIME, lookup_host((place.host(), place.port().unwrap_or(0)))).await;
+    let found = found.unwrap_or_else(|_| Err(std::io::ErrorKind::TimedOut.into()));
+    found.map(Iterator::collect).map_err(|why| Error::Unresolved(place.to_string(), why))
+}
+
+/// Finds a member at one of the `--join` addresses. Returns its id and the address at which it answered.
+pub(crate) async fn find_seed(node: &Node) -> Result<(NodeId, SocketAddr), Error> {
+    let deadline = Instant::now() + JOIN_TIME;
+    let mut refused_since = None;
+    loop {
+        // A name may resolve differently at the next attempt.
+        match try_seeds(node).await {
+            found @ (Ok(_) | Err(Error::OtherSlots { .. } | Error::OwnKeys(_))) => return found,
+            Err(error @ (Error::Refused(..) | Error::IdInUse(..))) => {
+                if refused_since.is_none() {
+                    // Log now: a former member may continue with the nodes that it knows, and cancel this search.
+                    tracing::warn!("{error}");
+                }
+                let since = *refused_since.get_or_insert_with(Instant::now);
+                if since.elapsed() > REFUSED_TIME {
+                    return Err(error);
+                }
+                sleep(REDIAL_TIME).await;
+            }
+            Err(error) if Instant::now() > deadline => return Err(error),
+            Err(_) => sleep(REDIAL_TIME).await,
+        }
+    }
+}
+
+/// Dials every address of every seed once. Of the failures, a refusal tells the most.
+async fn try_seeds(node: &Node) -> Result<(NodeId, SocketAddr), Error> {
+    let mut last = Error::JoinsItself(node.options.seeds().map(Place::to_string).collect::<Vec<_>>().join(","));
+    let mut note = |why: Error| {
+        if !matches!(last, Error::Refused(..) | Error::IdInUse(..)) {
+            last = why;
+        }
+    };
+    for resolved in join_all(node.options.seeds().map(resolve)).await {
+        // A name that covers several nodes may include this one.
+        let addresses = resolved.map_err(&mut note).into_iter().flatten();
+        for address in addresses.filter(|address| *address != node.peer_address()) {
+            match dial(address, node, Lane::Bulk).await {
+                Ok((_, other)) if !other.is_member => note(Error::JoinsOthers(address)),
+                Ok((_, other)) => return check_joinable(node, &other, address).await.map(|()| (other.node, address)),
+                Err(why) => note(why),
+            }
+        }
+    }
+    Err(last)
+}
+
+async fn check_joinable(node: &Node, other: &Met, address: SocketAddr) -> Result<(), Error> {
+    match node.brings_in_one_slot {
+        Some(are_one) if are_one != slots::are_one_at(other.capabilities) => {
+            Err(Error::OtherSlots { address, are_one })
+        }
+        Some(_) if !node.options.bring_keys => Err(Error::OwnKeys(address)),
+        Some(_) if node.brings_slot_buckets || slots::has_buckets_at(other.capabilities) => {
+            let why = "this node or the cluster has ONESLOT buckets, so their keys would be in different slots: start this node with an empty directory, and copy its keys with `dotted backup` and `dotted restore --replace`";
+            Err(Error::Setting("--bring-keys".to_owned(), why.to_owned()))
+        }
+        // If the member is unreachable at its advertised address, this node would join and then hear nothing.
+        _ => match other.peer_address.filter(|place| *place != address) {
+            Some(place) => {
+                cannot_reach(place).await.map_or(Ok(()), |why| Err(Error::OutOfReach { dialled: address, place, why }))
+            }
+            None => Ok(()),
+        },
+    }
+}
+
+/// While any member is silent, dials the seeds and the names of the silent members, as they resolve now.
+///
+/// A node that has moved also dials its old address: two nodes that swapped addresses list each other at their own.
+pub(crate) async fn find_silent_members(node: Arc<Node>, moved_from: Option<SocketAddr>) {
+    let mut moved_from = moved_from.filter(|before| !before.ip().is_unspecified());
+    // The addresses at which this node has met itself.
+    let mut own = BTreeSet::new();
+    loop {
+        let view = node.view();
+        let (heard, silent): (Vec<_>, Vec<_>) = view.members.current().partition(|(id, _)| view.alive.contains(id));
+        if silent.is_empty() {
+            (moved_from, own) = (None, BTreeSet::new());
+        } else if !node.is_yet_to_join() {
+            follow_own_name(&node).await;
+            let mut places: Vec<Place> = node.options.seeds().cloned().collect();
+            node.cluster(|cluster| {
+                let names = cluster.decisions().declared(HOST).filter(|(id, _)| silent.iter().any(|it| it.0 == id));
+                places.extend(names.filter_map(|(_, name)| std::str::from_utf8(name).ok()?.parse().ok()));
+            });
+            let resolved = join_all(places.iter().map(resolve)).await.into_iter().flatten().flatten();
+            let mut addresses: BTreeSet<SocketAddr> = resolved.chain(moved_from).collect();
+            addresses.retain(|it| !own.contains(it) && heard.iter().all(|(_, member)| member.peer_address != *it));
+            own.extend(
+                join_all(addresses.into_iter().map(|address| probe(&node, address))).await.into_iter().flatten(),
+            );
+        }
+        sleep(SEARCH_TIME).await;
+    }
+}
+
+/// Links to the member at an address, if it is a silent one. Returns the address if this node is there itself.
+async fn probe(node: &Node, address: SocketAddr) -> Option<SocketAddr> {
+    match dial(address, node, Lane::Bulk).await {
+        Ok((_, met)) if met.is_member && !node.view().alive.contains(&met.node) => {
+            node.peers.connect(met.node, met.peer_address.unwrap_or(address), node.now_ms());
+        }
+        Err(Error::JoinsItself(_)) => return Some(address),
+        _ => {}
+    }
+    None
+}
+
+/// Advertises another address of this machine if the node's name has moved to it. At the start, a resolver's cache may
+/// still have had the previous one.
+async fn follow_own_name(node: &Arc<Node>) {
+    let before = node.peer_address();
+    let Some(name) = node.options.advertised_name(before.port()) else { return };
+    let addresses = resolve(&name).await.unwrap_or_default();
+    let local = addresses.iter().find(|address| is_of_this_machine(address.ip()));
+    let Some(&now) = local.filter(|_| !addresses.contains(&before) && !is_of_this_machine(before.ip())) else { return };
+    tracing::info!("{name} now resolves to {now}: advertising that in place of {before}");
+    // Each connection has announced the old address in its handshake.
+    node.peers.links.write().unwrap_or_else(PoisonError::into_inner).clear();
+    node.with_cluster(|cluster, now_ms, out| {
+        let mut client = cluster.view().members.nodes.get(&node.id).map_or(now, |own| own.client_address);
+        client.set_ip(if client.ip() == before.ip() { now.ip() } else { client.ip() });
+        cluster.set_addresses(now, client, now_ms, out);
+    });
+}
