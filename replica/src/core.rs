@@ -214,7 +214,7 @@ impl Core {
     pub fn handle(&mut self, now: Now, event: Event, store: &dyn Store, out: &mut Vec<Action>) {
         let start = out.len();
         if now.mono_ms > self.handled_ms + STOPPED_MS {
-            self.was_stopped();
+            self.was_stopped(now.mono_ms);
         }
         self.handled_ms = now.mono_ms;
         let mut step = Step::new(now, store, out);

@@ -134,6 +134,9 @@ pub(crate) struct Partition {
     /// Whether this node has started, paused or lost contact with a majority, and not caught up since. Until it has, it
     /// leaves coordination to another owner if it can, because it would decide on stale state.
     pub(crate) was_away: bool,
+    /// The time of the start or pause that set `was_away`, until this node has caught up with the reachable holders.
+    /// Local requests go by this while no majority is reachable.
+    pub(crate) resumed_ms: Option<u64>,
     /// Whether a stream has begun since the copy was last complete. If so, it must not count in reads.
     incomplete: bool,
     /// Whether other owners may have taken writes under a layout that this node skipped. If so, it catches up before it
@@ -227,6 +230,7 @@ impl Partition {
             unreadable: BTreeSet::new(),
             is_behind: false,
             was_away: false,
+            resumed_ms: None,
             ahead: Context::new(),
             looks_for_uncounted: 0,
             former: Vec::new(),
@@ -278,8 +282,8 @@ impl Partition {
     /// Takes the state of a job's copy, except for what has been learned here about other nodes meanwhile.
     pub(crate) fn replace_with(&mut self, copy: Self) {
         let (peers, ahead) = (std::mem::take(&mut self.peers), std::mem::take(&mut self.ahead));
-        let Self { was_away, asked, cell_bytes, state_bytes, request_bytes, .. } = *self;
-        *self = Self { peers, ahead, was_away, asked, cell_bytes, state_bytes, request_bytes, ..copy };
+        let Self { was_away, resumed_ms, asked, cell_bytes, state_bytes, request_bytes, .. } = *self;
+        *self = Self { peers, ahead, was_away, resumed_ms, asked, cell_bytes, state_bytes, request_bytes, ..copy };
     }
 
     /// Sets the memory budget for rank indexes.

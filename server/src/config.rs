@@ -238,7 +238,7 @@ pub struct ServeOptions {
     #[arg(long, default_value_t = replica::DEFAULT_REPLICAS, value_parser = clap::value_parser!(u8).range(1..=9))]
     pub replicas: u8,
     /// Keep this many replicas of each partition in every zone, in place of --replicas, while placement is automatic.
-    /// Only the first node of a cluster sets it.
+    /// The first node of a cluster sets it, or the first member that is restarted with it.
     #[arg(long, value_name = "REPLICAS", value_parser = clap::value_parser!(u8).range(1..=9), conflicts_with = "replicas")]
     pub replicas_per_zone: Option<u8>,
     /// The node's zone, such as a region or a data centre. Replicas are spread over zones [default: the zone it was last

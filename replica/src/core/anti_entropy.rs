@@ -4,6 +4,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use crate::cluster::SILENCE_MS;
 use crate::context::Context;
 use crate::core::durability::Until;
 use crate::core::in_flight::Asked;
@@ -64,7 +65,7 @@ impl Core {
         if slot.is_log_counted_in_part() {
             self.quietly(step, partition, |p, txn| p.count_log(txn));
         }
-        self.settle_what_is_behind(&view, partition);
+        self.settle_what_is_behind(&view, partition, step.now.mono_ms);
         if !replicas.serving.is_empty() && replicas.all().chain(formers.iter().copied()).all(|node| node == me) {
             return;
         }
@@ -332,7 +333,7 @@ impl Core {
 
     /// Clears `is_behind` once this node has everything that the reachable holders have, and `was_away` if a majority
     /// of the owners is reachable too.
-    fn settle_what_is_behind(&mut self, view: &View, partition: PartitionId) {
+    fn settle_what_is_behind(&mut self, view: &View, partition: PartitionId, now_ms: u64) {
         let (me, replicas) = (self.me.node, view.replicas(partition));
         let slot = self.partitions[usize::from(partition.number())].as_mut();
         let Some(slot) = slot.filter(|slot| slot.is_behind || slot.was_away) else { return };
@@ -341,13 +342,15 @@ impl Core {
             let answering = replicas.serving.iter().filter(|node| view.alive.contains(node)).count();
             slot.was_away &= answering < usize::from(replicas.majority());
             slot.is_behind = false;
+            // Right after a start, owners that are up have not been heard yet.
+            slot.resumed_ms.take_if(|since_ms| answering > 1 || now_ms > *since_ms + 2 * SILENCE_MS);
         }
     }
 
     /// Announces that the bootstrap is complete, or drops a partition that this node no longer owns, once that is safe.
     fn settle_ownership(&mut self, step: &mut Step<'_>, partition: PartitionId) {
         let Some(view) = self.view.clone() else { return };
-        self.settle_what_is_behind(&view, partition);
+        self.settle_what_is_behind(&view, partition, step.now.mono_ms);
         let Some(slot) = self.partitions[usize::from(partition.number())].as_ref() else { return };
         let (me, replicas) = (self.me.node, view.replicas(partition));
         let placement = view.placement_of(partition);

@@ -10,12 +10,12 @@ use crate::partition::PartitionView;
 
 impl Core {
     /// Marks owned partitions as stale after a process pause, during which other nodes may have taken writes.
-    pub(super) fn was_stopped(&mut self) {
+    pub(super) fn was_stopped(&mut self, now_ms: u64) {
         let Some(view) = &self.view else { return };
         for slot in self.partitions.iter_mut().flatten() {
             let serving = &view.replicas(slot.id).serving;
             if serving.len() > 1 && serving.contains(&self.me.node) {
-                slot.was_away = true;
+                (slot.was_away, slot.resumed_ms) = (true, Some(now_ms));
                 slot.peers.values_mut().for_each(|peer| peer.is_fresh = false);
             }
         }
@@ -71,6 +71,7 @@ impl Core {
                 && let Some(slot) = self.partitions[usize::from(partition.number())].as_mut()
             {
                 slot.was_away = true;
+                slot.resumed_ms = slot.resumed_ms.or(before.is_none().then_some(step.now.mono_ms));
             }
         }
         self.too_full_for.retain(|partition| view.coordinator(*partition).is_none());

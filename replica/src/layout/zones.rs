@@ -112,6 +112,13 @@ impl View {
         self.replicas_for(partition, locality).serving.iter().copied().find(|node| self.alive.contains(node))
     }
 
+    /// Returns whether a majority of the owners that take part in this node's requests of a locality is reachable.
+    #[must_use]
+    pub fn has_majority(&self, partition: PartitionId, locality: Locality) -> bool {
+        let replicas = self.replicas_for(partition, locality);
+        replicas.serving.iter().filter(|node| self.alive.contains(node)).count() >= usize::from(replicas.majority())
+    }
+
     pub(crate) fn on(&self, route: Route) -> &Replicas {
         self.replicas_for(route.partition, route.locality)
     }

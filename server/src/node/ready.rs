@@ -23,22 +23,22 @@ pub(crate) struct Readiness {
     pub(crate) without_majority: usize,
     /// Whether it reaches none of the other members.
     pub(crate) is_isolated: bool,
-    /// Whether its requests are local and every partition has a reachable owner. It then needs no majority, unless it has
-    /// met no member since its start: they may have moved.
+    /// Whether its requests are local and every partition has a reachable owner, or with strict or conditional quorums a
+    /// majority in its zone. It then needs no other, unless it has met no member since its start: they may have moved.
     pub(crate) serves_its_zone: bool,
 }
 
 impl Readiness {
     pub(crate) fn of(node: &Node) -> Self {
         let view = node.view();
-        let (mut filling, mut without_majority) = (0, 0);
-        for replicas in PartitionId::all().map(|partition| view.replicas(partition)) {
-            filling += usize::from(replicas.filling.contains(&node.id));
-            let alive = replicas.serving.iter().filter(|node| view.alive.contains(node)).count();
-            without_majority += usize::from(alive < usize::from(replicas.majority()));
-        }
+        let filling = PartitionId::all().filter(|it| view.replicas(*it).filling.contains(&node.id)).count();
+        let lacking = |locality| PartitionId::all().filter(|it| !view.has_majority(*it, locality)).count();
+        let needs_owners = node.config.strict_quorum.get() > 0 || node.config.conditional_quorum.get() > 0;
+        let in_zone = if needs_owners { lacking(node.config.locality()) } else { 0 };
+        let without_majority = lacking(Locality::Cluster).max(in_zone);
         let serves_its_zone = node.config.locality() == Locality::Zone
             && view.has_zones()
+            && in_zone == 0
             && node.has_met_member.load(Ordering::Relaxed)
             && !node.has_orphans.load(Ordering::Relaxed);
         let is_isolated = view.alive.len() < 2 && view.members.current().nth(1).is_some();

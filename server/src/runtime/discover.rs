@@ -29,7 +29,8 @@ const RESOLVE_TIME: Duration = Duration::from_secs(5);
 /// The name under which nodes declare their advertised host names in the cluster metadata.
 const HOST: &[u8] = b"node:host";
 
-/// Declares a starting node's zone and host name. A founder also sets the number of replicas in each zone.
+/// Declares a starting node's zone and host name. A founder also sets the number of replicas in each zone, and so does a
+/// member of a cluster that has none.
 pub(crate) fn introduce(
     cluster: &mut Cluster,
     options: &ServeOptions,
@@ -42,10 +43,15 @@ pub(crate) fn introduce(
     if let Some(zone) = &options.zone {
         cluster.set_zone(zone, out).map_err(refused("--zone"))?;
     }
-    if let Some(replicas) =
-        options.replicas_per_zone.filter(|it| is_founder && cluster.replicas_per_zone() != Some(*it))
-    {
-        cluster.set_replicas_per_zone(replicas, out).map_err(refused("--replicas-per-zone"))?;
+    match (options.replicas_per_zone, cluster.replicas_per_zone()) {
+        (Some(given), Some(decided)) if given == decided => {}
+        (Some(given), Some(decided)) if !is_founder => {
+            tracing::warn!("--replicas-per-zone {given} has no effect: the cluster has {decided} in each zone");
+        }
+        (Some(given), _) if is_founder || !cluster.view().members.are_yet_to_join() => {
+            cluster.set_replicas_per_zone(given, out).map_err(refused("--replicas-per-zone"))?;
+        }
+        _ => {}
     }
     let name = options.advertised_name(peer_address.port()).map(|place| place.to_string());
     cluster.declare(HOST, name.as_ref().map(String::as_bytes), out).map_err(refused("--advertise"))

@@ -39,7 +39,8 @@ pub fn status(options: &StatusOptions) -> Result<(), Error> {
     if options.ready {
         let status = client.call(&words([&b"DOT.STATUS"[..]]))?;
         if named(&status, "ready").map(number) != Some(1) {
-            return Err(Error::NotWell(named(&status, "health").map(text).unwrap_or_default()));
+            let health = named(&status, "health").map(text).unwrap_or_default();
+            return Err(Error::NotWell(format!("not ready: {}", health.split_once(": ").map_or(&*health, |it| it.1))));
         }
         say(format_args!("the node at {} is ready\n", options.server.node));
         return Ok(());

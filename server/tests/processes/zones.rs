@@ -160,3 +160,49 @@ fn the_page_of_the_demo_with_regions_shows_lag_and_cuts_a_zone_off() {
     let script = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/page/regions.py");
     said(&Command::new("python3").args([script, &(port + 1_000).to_string()]).output().expect("python3 runs"));
 }
+
+#[test]
+fn while_the_other_site_is_down_a_restarted_owner_serves_nothing_stale() {
+    let data = tempfile::tempdir().unwrap();
+    let [e1, mut e2, mut w1, mut w2] = cluster(data.path(), ["e1", "e2", "w1", "w2"], &["--replicas-per-zone", "2"]);
+    let (mut east, mut count) = (e1.client(), 0);
+    let mut round = |east: &mut Client| {
+        count += 1;
+        (0..40).for_each(|key| assert_eq!(east.run(&format!("INCR k{key}")), count.to_string(), "k{key}"));
+    };
+    (w1.kill(), w2.kill());
+    for _ in 0..3 {
+        e2.kill();
+        east.until("DOT.LAYOUT SHOW", |it| it.matches("alive\n1").count() == 1);
+        assert_eq!(east.run("CONFIG SET strict-quorum 1"), "OK");
+        assert!(refused(&dotted(&["status", "--ready", "--node", &e1.address])).contains("not ready: "));
+        assert_eq!(east.run("CONFIG SET strict-quorum 0"), "OK");
+        (0..5).for_each(|_| round(&mut east));
+        let flags = ["--locality", "zone", "--workers", "1", "--join", &e1.peer_address()];
+        e2 = std::thread::scope(|scope| {
+            let started = scope.spawn(|| {
+                let node = Process::serve(&data.path().join("e2"), &flags);
+                node.client().run("PING");
+                node
+            });
+            while !started.is_finished() {
+                round(&mut east);
+            }
+            started.join().unwrap()
+        });
+    }
+}
+
+#[test]
+fn a_running_cluster_takes_its_replicas_per_zone_from_a_restarted_member() {
+    let data = tempfile::tempdir().unwrap();
+    let [e1, _e2, _w1, mut w2] = cluster(data.path(), ["e1", "e2", "w1", "w2"], &[]);
+    w2.kill();
+    let restart = |replicas| {
+        Process::serve(&data.path().join("w2"), &["--replicas-per-zone", replicas, "--join", &e1.peer_address()])
+    };
+    w2 = restart("2");
+    e1.client().until("DOT.LAYOUT SHOW", |it| after(it, "replicas").first() == Some(&"4"));
+    w2.kill();
+    restart("1").until_logged("--replicas-per-zone 1 has no effect");
+}

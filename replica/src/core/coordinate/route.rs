@@ -3,6 +3,7 @@
 use crate::core::coordinate::{Awaited, Pending, Share, Task};
 use crate::core::{Action, Core, Event, Origin, RequestId, RetryPolicy, Step, TICK_MS};
 use crate::id::{NodeId, PartitionId};
+use crate::layout::View;
 use crate::message::{Message, Ticket};
 use crate::operation::{Answer, Failure, Operation, Request};
 use crate::quorum::{Locality, Need, Part, Route};
@@ -131,8 +132,13 @@ impl Core {
     /// everything to the next stand-in, so that a small write cannot overtake a refused one.
     fn coordinates_instead(&self, request: &Request) -> Option<NodeId> {
         let slot = self.partitions[usize::from(request.partition.number())].as_ref();
-        let was_away = slot.is_some_and(|slot| slot.was_away);
         let route = request.route();
+        // In a zone that is cut off, every owner stays away until the cut heals. Only one that has resumed is stale.
+        let is_cut_off =
+            |view: &View| route.locality != Locality::Cluster && !view.has_majority(route.partition, Locality::Cluster);
+        let was_away = slot.is_some_and(|slot| {
+            slot.was_away && (slot.resumed_ms.is_some() || !self.view.as_deref().is_some_and(is_cut_off))
+        });
         let knows = match request.operation {
             Operation::Read(_) if route.locality == Locality::Cluster => !was_away,
             Operation::Write(_) | Operation::Read(_) => !was_away && self.can_be_read(route),

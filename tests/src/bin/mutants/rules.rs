@@ -95,7 +95,7 @@ pub(super) const RULES: &[Mutant] = &[
     Mutant {
         name: "increments add to a blind value",
         file: "replica/src/core/coordinate/write.rs",
-        guard: "is_blind: !self.may_read(partition)",
+        guard: "is_blind: !self.may_read(task.route())",
         instead: "is_blind: false",
         world: GUARANTEES,
     },
