@@ -1,5 +1,7 @@
 //! [`Durable`], the replica for apps: it has its own identity and storage, and syncs.
 
+#[cfg(feature = "hub")]
+mod device_support;
 mod log;
 pub(crate) mod options;
 pub(crate) mod storage;
@@ -48,7 +50,7 @@ pub struct Durable<S: StoreBytes, T = Directory> {
 }
 
 /// The lease of a durable replica is its log: a dot is stored before it leaves, so all up to the last stored one are taken.
-struct Logged<A>(Leased<A>);
+pub(crate) struct Logged<A>(Leased<A>);
 
 impl<A: Clone> Lease<A> for Logged<A> {
     type Error = Infallible;
@@ -66,7 +68,10 @@ impl<A: Clone> Lease<A> for Logged<A> {
     }
 }
 
-fn minter<S: StoreBytes<Actor: From<ActorId>>>(id: ActorId, state: &State<S>) -> Minter<S::Actor, Logged<S::Actor>> {
+pub(crate) fn minter<S: StoreBytes<Actor: From<ActorId>>>(
+    id: ActorId,
+    state: &State<S>,
+) -> Minter<S::Actor, Logged<S::Actor>> {
     let actor = id.into();
     let Ok(minter) = Minter::open(Logged(Leased { through: state.context().max(&actor), actor }));
     minter

@@ -52,7 +52,7 @@
 //! # Layers
 //!
 //! The source has these layers, from the bottom up. Their public items are exported at the crate root, except those of
-//! `laws` and of [`rules`].
+//! `hub`, `laws` and [`rules`].
 //!
 //! | Layer | Contents |
 //! |---|---|
@@ -64,6 +64,7 @@
 //! | `stored` | objects in ordered storage, one record per place |
 //! | `types` | registers, flags, counters, sets, maps, logs and documents |
 //! | `durable` | the replica with its own identity and storage |
+//! | `hub` | JSON documents that devices sync through a cluster (feature `hub`) |
 //! | `laws` | a property-testing harness for these types and your own (feature `laws`) |
 #![forbid(unsafe_code)]
 
@@ -75,6 +76,8 @@ mod bytes;
 mod cell;
 mod durable;
 mod error;
+#[cfg(feature = "hub")]
+pub mod hub;
 mod kernel;
 #[cfg(feature = "laws")]
 pub mod laws;

@@ -75,6 +75,8 @@ impl Capabilities {
     pub const COMPRESSED: Self = Self(16_777_216);
     /// Answers heartbeats with echoes, and keeps an idle connection open without heartbeats.
     pub const QUIET: Self = Self(33_554_432);
+    /// Stores [documents](crate::CellKind::Document), and its application tells other nodes of their changes.
+    pub const DOCUMENTS: Self = Self(67_108_864);
     /// All capabilities of this build.
     pub const OURS: Self = Self(
         Self::READS_WITH_DIGEST.0
@@ -102,7 +104,8 @@ impl Capabilities {
             | Self::STREAM_STATE.0
             | Self::ZONES.0
             | Self::COMPRESSED.0
-            | Self::QUIET.0,
+            | Self::QUIET.0
+            | Self::DOCUMENTS.0,
     );
 
     /// Returns whether the set contains all of `wanted`.

@@ -505,7 +505,7 @@ impl Found {
     /// Iterates over the key's types, starting with the one that it shows.
     pub fn kinds(&self) -> impl Iterator<Item = CellKind> + '_ {
         let is_hidden = |kind: &CellKind| self.counts.of(*kind) > 0 && self.kind != Some(*kind);
-        self.kind.into_iter().chain(CellKind::COLLECTIONS.into_iter().filter(is_hidden))
+        self.kind.into_iter().chain(self.counts.iter().map(|(kind, _)| kind).filter(is_hidden))
     }
 
     /// Indexes the cells, to look up many of them.

@@ -12,6 +12,7 @@ mod log;
 mod patterns;
 mod rights;
 mod selector;
+pub(crate) mod tokens;
 mod user;
 
 use std::collections::BTreeMap;

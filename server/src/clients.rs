@@ -6,6 +6,7 @@ pub mod monitors;
 pub mod notifications;
 pub mod pause;
 pub mod pubsub;
+pub mod rooms;
 pub mod tracking;
 
 use std::collections::BTreeMap;

@@ -28,7 +28,7 @@ pub(crate) mod dispatch;
 pub(crate) mod dot;
 mod events;
 pub(crate) mod eviction;
-mod limits;
+pub(crate) mod limits;
 pub mod map_reduce;
 mod monitoring;
 pub mod procedures;
@@ -40,6 +40,8 @@ pub(crate) mod table;
 mod transactions;
 
 pub use dispatch::{ends_with_client, find, is_held_up, is_in_turn, run};
+#[doc(hidden)]
+pub use dot::devices::device_session;
 pub use spec::{Command, KeySpec};
 
 #[doc(hidden)]

@@ -5,6 +5,7 @@ pub mod redis;
 mod resolve;
 mod settings;
 pub mod sources;
+mod sync;
 pub(crate) mod units;
 pub(crate) mod zones;
 
@@ -27,6 +28,7 @@ use crate::storage::engine::EngineKind;
 
 pub use resolve::Bind;
 pub use settings::{Config, Setting};
+pub use sync::SyncOptions;
 pub use zones::Seeds;
 
 /// The longest key, channel, consumer group or consumer. Members and fields may be as long as values.
@@ -385,6 +387,9 @@ pub struct ServeOptions {
     /// With --faults: delay every message to another zone by this many milliseconds.
     #[arg(long, default_value_t = 0, value_name = "MS", requires = "faults", value_parser = MILLISECONDS.within(0..=60_000))]
     pub zone_delay_ms: u64,
+    /// The settings of documents and devices.
+    #[command(flatten)]
+    pub sync: SyncOptions,
     /// Shut down when standard input closes, so that the node does not outlive its parent process.
     #[arg(long, hide = true)]
     pub stop_with_parent: bool,

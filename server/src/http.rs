@@ -12,6 +12,7 @@ pub mod metrics;
 mod operations;
 mod page;
 mod problem;
+mod sync;
 mod types;
 
 use std::io::Write as _;
@@ -23,7 +24,9 @@ use axum::Router;
 use axum::extract::DefaultBodyLimit;
 use axum::routing::{MethodRouter, get, post};
 use futures_util::future::join_all;
+use hyper::body::Incoming;
 use hyper::server::conn::http1;
+use hyper::service::{Service as _, service_fn};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::service::TowerToHyperService;
 use tokio::net::TcpListener;
@@ -74,6 +77,7 @@ fn routes() -> Vec<(&'static str, MethodRouter<App>)> {
         ("/kv/{*key}", get(keys::read).put(keys::write).post(keys::write).delete(keys::remove)),
         ("/types/{*key}", get(types::read).post(types::change).layer(DefaultBodyLimit::max(JSON_BYTES))),
         ("/command", post(types::command).layer(DefaultBodyLimit::max(JSON_BYTES))),
+        (sync::PATH, get(sync::upgrade)),
         ("/status", get(operations::status)),
         ("/merges", get(operations::merges)),
         ("/metrics", get(operations::metrics)),
@@ -189,7 +193,7 @@ async fn serve(
 }
 
 async fn serve_connection(
-    stream: impl Duplex,
+    stream: impl Duplex + Send + 'static,
     (from, head_time): (SocketAddr, Duration),
     router: Router,
     node: &Arc<Node>,
@@ -199,8 +203,12 @@ async fn serve_connection(
     connection.timer(TokioTimer::new()).header_read_timeout(head_time);
     let mut stream = TimeoutStream::new(stream);
     stream.set_write_timeout(Some(WRITE_TIME));
-    let service = TowerToHyperService::new(router);
-    let served = connection.serve_connection(TokioIo::new(Box::pin(stream)), service);
+    let routes = TowerToHyperService::new(router);
+    let service = service_fn(move |mut request: hyper::Request<Incoming>| {
+        request.extensions_mut().insert(from);
+        routes.call(request)
+    });
+    let served = connection.serve_connection(TokioIo::new(Box::pin(stream)), service).with_upgrades();
     let mut served = std::pin::pin!(served);
     let ended = tokio::select! {
         ended = &mut served => ended,

@@ -2,6 +2,7 @@
 
 pub mod buckets;
 pub mod cursors;
+pub(crate) mod document;
 pub mod dump;
 pub mod functions;
 pub mod geo;

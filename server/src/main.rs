@@ -19,7 +19,7 @@ use server::os::systemd;
 use server::tools::demo::{self, DemoOptions};
 use server::tools::{
     self, BackupOptions, BenchOptions, DoctorOptions, ImportOptions, JoinOptions, LayoutOptions, LeaveOptions,
-    ReplaceOptions, RestoreOptions, ScrubOptions, StatusOptions,
+    ReplaceOptions, RestoreOptions, ScrubOptions, StatusOptions, TokenOptions,
 };
 
 // Commands make many small, short-lived allocations, which suits this allocator. It overrides the system's `malloc`. As
@@ -112,6 +112,8 @@ enum Task {
     Backup(BackupOptions),
     /// Load a backup file into a cluster.
     Restore(RestoreOptions),
+    /// Sign a token that lets a device sync the documents under some key prefixes.
+    Token(TokenOptions),
 }
 
 fn main() -> ExitCode {
@@ -194,6 +196,7 @@ fn run(task: Task) -> Result<(), Error> {
         Task::Import(options) => tools::import(&options),
         Task::Backup(options) => tools::backup(&options),
         Task::Restore(options) => tools::restore(&options),
+        Task::Token(options) => tools::token(&options),
     }
 }
 

@@ -10,6 +10,7 @@ pub(crate) mod memory;
 mod notify;
 pub(crate) mod publish;
 pub(crate) mod ready;
+pub(crate) mod rooms;
 pub(crate) mod tasks;
 pub(crate) mod zones;
 
@@ -20,22 +21,25 @@ use std::sync::{Arc, Mutex, PoisonError, RwLock};
 use std::time::Instant;
 
 use replica::{
-    Cluster, ClusterAction, Decisions, Event, Gossip, Incarnation, MergeReport, Namespace, NodeId, PartitionId,
-    Procedures, ReadBudget, View,
+    Cluster, ClusterAction, Decisions, Event, Failure, Gossip, Incarnation, Keys, MergeReport, Namespace, NodeId,
+    PartitionId, Procedures, ReadBudget, View,
 };
 use tokio::sync::mpsc::UnboundedSender;
 
 use crate::acl::Acl;
+use crate::acl::tokens::DeviceKeys;
 use crate::clients::Clients;
 use crate::clients::blocked::WaitingClients;
 use crate::clients::monitors::Monitors;
 use crate::clients::notifications::Notifications;
 use crate::clients::pause::Pause;
 use crate::clients::pubsub::{PubSub, Topic};
+use crate::clients::rooms::Rooms;
 use crate::clients::tracking::Tracking;
 use crate::config::{Config, ServeOptions};
 use crate::keyspace::buckets::Buckets;
 use crate::keyspace::cursors::Cursors;
+use crate::keyspace::document::{Documents, Open};
 use crate::keyspace::functions::Functions;
 use crate::keyspace::merge_report;
 use crate::keyspace::scripts::Scripts;
@@ -151,6 +155,9 @@ pub struct Node {
     pub(crate) is_standalone: AtomicBool,
     /// Whether another member has been reachable since the start.
     pub(crate) has_met_member: AtomicBool,
+    pub(crate) documents: Documents,
+    pub(crate) rooms: Rooms,
+    pub(crate) device_keys: DeviceKeys,
     pub(crate) zone_lags: zones::ZoneLags,
     pub(crate) cross_slot: CrossSlotUse,
     pub(crate) memory: Memory,
@@ -218,6 +225,11 @@ impl Node {
     #[must_use]
     pub fn asks_first(&self) -> bool {
         self.config.conditional_quorum.get() > 0 || self.has_orphans.load(Ordering::Relaxed)
+    }
+
+    /// Opens the document of a key, which may not exist.
+    pub(crate) fn document<'a>(&'a self, key: &'a [u8], keys: &Keys<'_, '_>) -> Result<Open<'a>, Failure> {
+        self.documents.open(key, keys, &self.view(), &self.config)
     }
 
     /// Sends a worker a message.
@@ -367,6 +379,7 @@ impl Node {
         }
         self.has_met_member.fetch_or(view.alive.len() > 1, Ordering::Relaxed);
         self.log_reachability(&before, &view);
+        self.rooms.note_new_view();
         self.tracking.own_others(self.id, &before, &view);
         self.tell_all(&Event::View(view));
     }

@@ -227,6 +227,7 @@ impl Peers {
                 Some(Cow::Owned(substitute)) => encode(&PeerFrame::Gossip(substitute)),
                 None => return,
             },
+            PeerFrame::Room(_) if !link.requests.capabilities().has(Capabilities::DOCUMENTS) => return,
             _ => encode(frame),
         };
         let is_gossip = matches!(frame, PeerFrame::Gossip(_));

@@ -18,6 +18,7 @@ mod scrub;
 mod status;
 mod table;
 mod tls;
+mod token;
 
 pub use backup::{BackupOptions, RestoreOptions, backup, restore};
 pub use bench::{BenchOptions, bench};
@@ -29,3 +30,4 @@ pub use membership::{JoinOptions, LeaveOptions, ReplaceOptions, join, leave, rep
 pub use scrub::{ScrubOptions, scrub};
 pub use status::{StatusOptions, status};
 pub use tls::Trust;
+pub use token::{TokenOptions, token};

@@ -1,5 +1,6 @@
 //! The project's chores. Run them with `cargo xtask`.
 
+mod js;
 mod package;
 mod shell;
 mod tools;
@@ -12,6 +13,7 @@ const USAGE: &str = "usage: cargo xtask TASK
 
   lint           check the format, the lints and the documentation
   install        install what lint and long need
+  js             build the npm package in js/dist, and pack it into target/npm
   package        build the dotted-* packages in target/packages, without publishing them
   outside        build an app and install the server outside the checkout, from those packages and from git
   long [FILTER]  run the long tier of tests, or those of its #[ignore] tests whose names contain FILTER";
@@ -39,6 +41,7 @@ fn main() -> ExitCode {
     let outcome = match arguments.iter().map(String::as_str).collect::<Vec<_>>()[..] {
         ["lint"] => lint(),
         ["install"] => tools::install_linters().and_then(|()| tools::install_for_tests()),
+        ["js"] => js::build(),
         ["package"] => package::package(),
         ["outside"] => package::try_outside(),
         ["long"] => long(),
@@ -57,12 +60,14 @@ fn lint() -> Outcome {
     run(&mut command("cargo build --manifest-path causal/tests/no_std/Cargo.toml --target-dir target/no_std"))?;
     run(command("cargo doc --workspace --no-deps --all-features").env("RUSTDOCFLAGS", "-D warnings"))?;
     run(&mut command("python3 causal/format/reference.py --check"))?;
+    js::compile("--noEmit")?;
     run(&mut command("eslint --max-warnings 0 --config xtask/eslint.config.js ."))?;
     run(&mut command("rubocop --lint --disable-pending-cops server/tests"))
 }
 
 fn ignored_tests(filter: &str) -> Outcome {
     tools::install_for_tests()?;
+    js::build()?;
     run(command(TEST).args(["--ignored", filter]).env("DOTTED_RELEASED", tools::released_binary()))
 }
 
@@ -71,7 +76,7 @@ fn long() -> Outcome {
     package::try_outside()?;
     // The quick tier runs these too, for a shorter time.
     run(command(TEST)
-        .args(["mutated_bytes_are_refused", "no_flipped_bit", "every_reply_is"])
+        .args(["mutated_bytes_are_refused", "no_flipped_bit", "every_reply_is", "no_edit_of_a_device"])
         .env("DOTTED_SEEDS", "10000")
         .env("DOTTED_FUZZ_SECONDS", "30")
         .env("DOTTED_FLIPS", "1000"))?;

@@ -11,10 +11,11 @@ use std::time::Duration;
 use crate::shell::{Outcome, command, in_root, run};
 
 /// Each crate's folder, its name, and the name of its package.
-const CRATES: [(&str, &str, &str); 5] = [
+const CRATES: [(&str, &str, &str); 6] = [
     ("causal", "causal", "dotted-causal"),
     ("crdt/derive", "crdt-derive", "dotted-crdt-derive"),
     ("crdt", "crdt", "dotted-crdt"),
+    ("client", "client", "dotted-client"),
     ("replica", "replica", "dotted-replica"),
     ("server", "server", "dotted"),
 ];
@@ -45,7 +46,8 @@ fn renamed(manifest: &str, name: &str, package: &str) -> String {
 pub(crate) fn package() -> Outcome {
     let packages = fresh(in_root("target/packages"))?;
     let stage = fresh(packages.join("source"))?;
-    let mut workspace = fs::read_to_string(in_root("Cargo.toml"))?.replace(", \"tests\", \"xtask\"]", "]");
+    let mut workspace =
+        fs::read_to_string(in_root("Cargo.toml"))?.replace(", \"tests\", \"xtask\"]", "]").replace(" \"js/wasm\",", "");
     for (folder, name, package) in CRATES {
         let (from, to) = (in_root(folder), stage.join(folder));
         fs::create_dir_all(&to)?;

@@ -11,7 +11,7 @@ const RELEASE: &str = "617f1f0";
 /// Installs the linters of the scripts.
 pub(crate) fn install_linters() -> Outcome {
     apt(&[("python3 --version", "python3"), ("npm --version", "npm"), ("rubocop --version", "rubocop")])?;
-    npm(&["eslint", "@eslint/js", "globals"])
+    npm(&["eslint", "@eslint/js", "globals", "typescript-eslint", "typescript@5.9"])
 }
 
 /// Installs what the `#[ignore]` tests need, and builds the released commit.
@@ -39,6 +39,17 @@ pub(crate) fn install_for_tests() -> Outcome {
     build_release()
 }
 
+/// Installs a Rust that builds WebAssembly, and returns the directory of its programs.
+pub(crate) fn wasm_toolchain() -> Outcome<PathBuf> {
+    let prefix = in_root("target/tools/wasm");
+    if !prefix.join("bin/cargo").exists() {
+        let packages = ["rust=1.96.0", "rust-src=1.96.0", "rust-std-wasm32-unknown-unknown=1.96.0"];
+        run(command("micromamba create --quiet --yes --channel conda-forge --prefix").arg(&prefix).args(packages))
+            .map_err(|why| format!("{why}\nInstall micromamba, which fetches the WebAssembly toolchain."))?;
+    }
+    Ok(prefix.join("bin"))
+}
+
 /// Installs the Debian packages whose probe fails.
 fn apt(probes: &[(&str, &str)]) -> Outcome {
     let missing: Vec<&str> = probes.iter().filter(|(probe, _)| !succeeds(probe)).map(|(_, package)| *package).collect();
@@ -51,7 +62,9 @@ fn apt(probes: &[(&str, &str)]) -> Outcome {
 }
 
 fn npm(packages: &[&str]) -> Outcome {
-    if packages.iter().all(|package| in_root("target/tools/node_modules").join(package).exists()) {
+    let name =
+        |package: &str| package.rsplit_once('@').filter(|it| !it.0.is_empty()).map_or(package, |it| it.0).to_owned();
+    if packages.iter().all(|package| in_root("target/tools/node_modules").join(name(package)).exists()) {
         return Ok(());
     }
     std::fs::create_dir_all(in_root("target/tools"))?;

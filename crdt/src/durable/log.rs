@@ -17,6 +17,7 @@ const VERSION: u8 = 1;
 const ACTOR: u8 = 1;
 const CHANGE: u8 = 2;
 const JUMP: u8 = 3;
+const NOTE: u8 = 4;
 
 /// A new snapshot is written once the records after the last exceed it and this size.
 const LEAST_RECORD_BYTES: usize = 64 * 1024;
@@ -29,6 +30,8 @@ pub(super) enum Record<'r, A> {
     Change(&'r Change<A>),
     /// A version, and the encoded delta that reaches it.
     Jump(&'r Version<A>, &'r [u8]),
+    /// Bytes that the replica's owner keeps with it, in place of the last ones.
+    Note(&'r [u8]),
 }
 
 impl<A: ActorBytes> Record<'_, A> {
@@ -47,8 +50,37 @@ impl<A: ActorBytes> Record<'_, A> {
                 version.write(out);
                 put_counted(delta, out);
             }
+            Record::Note(note) => {
+                out.push(NOTE);
+                put_counted(note, out);
+            }
         }
     }
+}
+
+/// A decoded [`Record`].
+pub(super) enum Replayed<S: StoreBytes> {
+    Actor(ActorId),
+    Step(Step<S::Actor>, Delta<S>),
+    Note(Vec<u8>),
+}
+
+fn replay<S: StoreBytes>(payload: &[u8], mut take: impl FnMut(Replayed<S>)) -> Result<(), DecodeError> {
+    let mut from = Reader::new(payload);
+    while !from.rest().is_empty() {
+        take(match from.array()? {
+            [ACTOR] => Replayed::Actor(ActorId::read(&mut from)?),
+            [CHANGE] => {
+                let change = Change::read(&mut from)?;
+                let delta = Delta::from_own_bytes(&change.delta)?;
+                Replayed::Step(Step::Change(change), delta)
+            }
+            [JUMP] => Replayed::Step(Step::Jump(Version::read(&mut from)?), Delta::from_own_bytes(from.counted()?)?),
+            [NOTE] => Replayed::Note(from.counted()?.to_vec()),
+            [other] => return Err(from.refuse(Reason::UnknownVersion(other))),
+        });
+    }
+    Ok(())
 }
 
 /// The contents of a log.
@@ -72,26 +104,6 @@ impl<S: StoreBytes> Contents<S> {
         let recent = (0..from.varint()?).map(|_| Change::read(&mut from)).collect::<Result<_, _>>()?;
         let state = State::from_snapshot(from.rest())?;
         Ok(Self { id: Some(id), state, history: History::new(version, recent), dropped_bytes: 0 })
-    }
-
-    fn replay(&mut self, payload: &[u8]) -> Result<(), DecodeError> {
-        let mut from = Reader::new(payload);
-        while !from.rest().is_empty() {
-            match from.array()? {
-                [ACTOR] => self.id = Some(ActorId::read(&mut from)?),
-                [CHANGE] => {
-                    let change = Change::read(&mut from)?;
-                    self.state.take(&Delta::from_own_bytes(&change.delta)?);
-                    self.history.record(Step::Change(change));
-                }
-                [JUMP] => {
-                    self.history.record(Step::Jump(Version::read(&mut from)?));
-                    self.state.take(&Delta::from_own_bytes(from.counted()?)?);
-                }
-                [other] => return Err(from.refuse(Reason::UnknownVersion(other))),
-            }
-        }
-        Ok(())
     }
 }
 
@@ -123,13 +135,16 @@ pub(super) struct Log<T> {
     record_bytes: usize,
     /// Records that the state includes and the storage does not.
     pending: Vec<u8>,
+    /// The latest [`Record::Note`].
+    pub(super) note: Vec<u8>,
 }
 
 impl<T: Storage> Log<T> {
     /// Reads a log. It writes nothing.
     pub(super) fn open<S: StoreBytes>(mut storage: T, salvages: bool) -> Result<(Self, Contents<S>), OpenError> {
         let (loaded, name) = (storage.load()?, storage.name());
-        let mut log = Self { storage, len: None, snapshot_bytes: 0, record_bytes: 0, pending: Vec::new() };
+        let mut log =
+            Self { storage, len: None, snapshot_bytes: 0, record_bytes: 0, pending: Vec::new(), note: Vec::new() };
         let Some(causal::Loaded { bytes, is_original }) = loaded else {
             let history = History::new(Version::default(), Vec::new());
             return Ok((log, Contents { id: None, state: State::new(), history, dropped_bytes: 0 }));
@@ -141,12 +156,20 @@ impl<T: Storage> Log<T> {
             _ => damaged(offset),
         };
         let (snapshot, mut at) = frame::decode(&bytes, 0, MAX_PAYLOAD_BYTES).map_err(|_| damaged(0))?;
-        let mut contents = Contents::of_snapshot(&snapshot).map_err(|why| undecoded(why, 0))?;
+        let mut contents = Contents::<S>::of_snapshot(&snapshot).map_err(|why| undecoded(why, 0))?;
         log.snapshot_bytes = snapshot.len();
         while at < bytes.len() {
             match frame::decode(&bytes[at..], at as u64, MAX_PAYLOAD_BYTES) {
                 Ok((payload, len)) => {
-                    contents.replay(&payload).map_err(|why| undecoded(why, at))?;
+                    let replayed = replay(&payload, |record| match record {
+                        Replayed::Actor(id) => contents.id = Some(id),
+                        Replayed::Step(step, delta) => {
+                            contents.state.take(&delta);
+                            contents.history.record(step);
+                        }
+                        Replayed::Note(note) => log.note = note,
+                    });
+                    replayed.map_err(|why| undecoded(why, at))?;
                     (at, log.record_bytes) = (at + len, log.record_bytes + payload.len());
                 }
                 Err(why) if salvages || is_torn(&bytes, at, why) => break,
@@ -157,6 +180,19 @@ impl<T: Storage> Log<T> {
         log.len = Some(at as u64).filter(|_| at == bytes.len());
         contents.id = contents.id.filter(|_| is_original && at == bytes.len());
         Ok((log, contents))
+    }
+
+    /// Decodes frames that another holder of the storage has appended. Returns `None` if they do not continue this log.
+    #[cfg(feature = "hub")]
+    pub(super) fn follow<S: StoreBytes>(&mut self, mut bytes: &[u8]) -> Option<Vec<Replayed<S>>> {
+        let (mut end, mut records) = (self.len.filter(|_| self.pending.is_empty())?, Vec::new());
+        while !bytes.is_empty() {
+            let (payload, len) = frame::decode(bytes, end, MAX_PAYLOAD_BYTES).ok()?;
+            replay(&payload, |record| records.push(record)).ok()?;
+            (bytes, end, self.record_bytes) = (&bytes[len..], end + len as u64, self.record_bytes + payload.len());
+        }
+        self.len = Some(end);
+        Some(records)
     }
 
     /// Queues a record that the state includes.
@@ -203,7 +239,11 @@ impl<T: Storage> Log<T> {
         put_varint(history.recent.len() as u64, &mut payload);
         history.recent.iter().for_each(|change| change.write(&mut payload));
         payload.extend(state.to_snapshot());
-        let frame = encode(&payload, 0)?;
+        let (mut frame, mut note) = (encode(&payload, 0)?, Vec::new());
+        if !self.note.is_empty() {
+            Record::<S::Actor>::Note(&self.note).write(&mut note);
+            frame.extend(encode(&note, frame.len() as u64)?);
+        }
         self.len = None;
         self.storage.replace(&frame)?;
         (self.len, self.snapshot_bytes, self.record_bytes) = (Some(frame.len() as u64), payload.len(), 0);

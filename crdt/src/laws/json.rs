@@ -46,6 +46,7 @@ impl Specified for Json<Site> {
                 all.insert("k".to_owned(), value);
                 all.into()
             }
+            (4, _) if number == 0 => return edit.key(key).add_float(0.25),
             (4, old) if !old.is_f64() => edit.key(key).add(2).map(|()| json!(old.as_i64().unwrap_or(0) + 2))?,
             (5, old) => edit.key(key).text().push("t").map(|()| json!(format!("{}t", old.as_str().unwrap_or(""))))?,
             _ => edit.key(key).set(value.clone()).map(|()| value)?,

@@ -373,6 +373,21 @@ impl<A: Actor, T: Clone + PartialEq> DotStore for Seq<A, T> {
 
 /// Deltas: spans that are not placed.
 impl<A: Actor, T: Clone + PartialEq> Seq<A, T> {
+    /// Returns whether every anchor in a delta is an element of it or of this sequence, and none is on the wrong side.
+    #[cfg(feature = "hub")]
+    pub(crate) fn has_anchors_of(&self, delta: &Self) -> bool {
+        delta.order.spans().all(|span| {
+            let anchors = [span.left, span.right].map(|id| id.map(|id| (id, delta.order.names.dot(id))));
+            let places = anchors.each_ref().map(|anchor| self.position_of(&anchor.as_ref()?.1).map(|(index, _)| index));
+            let is_earlier = |id: &Id| id.actor != span.id.actor || id.counter < span.id.counter;
+            let is_known =
+                |(id, dot): &(Id, Dot<A>)| delta.order.span_of(*id).is_some() || !self.pieces_of(dot, 1).is_empty();
+            anchors.iter().flatten().all(|anchor| is_earlier(&anchor.0) && is_known(anchor))
+                && (span.left.is_none() || span.left != span.right)
+                && places[0].zip(places[1]).is_none_or(|(left, right)| left <= right)
+        })
+    }
+
     /// Adds a span of another sequence, translating its actor numbers.
     fn note(&mut self, of: &Self, span: Span<T>) {
         let names = &mut self.order.names;

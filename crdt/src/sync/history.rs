@@ -18,9 +18,9 @@ const CHANGE_BYTES: usize = 64;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Head {
     pub(crate) count: u64,
-    hash: u64,
+    pub(crate) hash: u64,
     /// It never falls from one change to the next.
-    at_ms: u64,
+    pub(crate) at_ms: u64,
 }
 
 impl Head {
@@ -63,6 +63,12 @@ impl<A: Actor> Version<A> {
 
     pub(crate) fn join(&mut self, other: &Self) {
         other.0.iter().for_each(|(actor, head)| self.raise(actor, *head));
+    }
+
+    /// Returns the entries of the actors that `is_wanted` selects.
+    #[cfg(feature = "hub")]
+    pub(crate) fn only(&self, is_wanted: impl Fn(&A) -> bool) -> Self {
+        Self(self.0.iter().filter(|(actor, _)| is_wanted(actor)).map(|(actor, head)| (actor.clone(), *head)).collect())
     }
 
     /// Returns the entries that are ahead of another version's.
@@ -161,7 +167,7 @@ pub enum Update<S: StoreBytes> {
 pub struct History<A> {
     pub(crate) version: Version<A>,
     pub(crate) recent: VecDeque<Change<A>>,
-    bytes: usize,
+    pub(crate) bytes: usize,
 }
 
 impl<A: Actor> History<A> {

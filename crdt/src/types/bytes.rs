@@ -11,7 +11,7 @@ use crate::bytes::{ItemBytes, KeyBytes, PayloadBytes, Place, StoreBytes, StoreRe
 use crate::sequence::rope::{PageItem, Rope};
 use crate::types::register::{Held, Stamped};
 use crate::types::zset::Scored;
-use crate::{Boxed, Contribution, Deadline, DotMap, DotStore as _, Log, Mark, Num, Scalar, Seen, Tally, ZSet};
+use crate::{Boxed, Contribution, Deadline, Decimal, DotMap, DotStore as _, Log, Mark, Num, Scalar, Seen, Tally, ZSet};
 
 impl<A: ActorBytes, V: ItemBytes + Clone + PartialEq> PayloadBytes<A> for Held<V> {
     fn name(out: &mut String) {
@@ -51,6 +51,7 @@ impl<A: ActorBytes, V: ItemBytes + Clone + PartialEq> PayloadBytes<A> for Stampe
 ///
 /// mark = upto:varint, total:signed                  seen = n:varint, (dot, mark) * n
 /// ```
+/// If any total has a fraction, the tags are 3 to 5, and each total is followed by its fraction.
 impl<A: ActorBytes> PayloadBytes<A> for Contribution<A> {
     const IS_NUMBER: bool = true;
 
@@ -59,62 +60,86 @@ impl<A: ActorBytes> PayloadBytes<A> for Contribution<A> {
     }
 
     fn write(&self, to: &mut StoreWriter<A>) {
+        let totals = if self.is_whole() { Totals::Whole } else { Totals::Fractional };
         match self {
             Contribution::Tally(Tally { run, total, reset }) => {
-                to.byte(0);
+                to.byte(totals as u8);
                 to.varint(*run);
-                to.signed(total.whole());
-                write_mark(*reset, to);
+                totals.write(*total, to);
+                totals.write_mark(*reset, to);
             }
             Contribution::Set { at, value, seen } => {
-                to.byte(1);
+                to.byte(totals as u8 + 1);
                 to.stamp(*at);
                 to.signed(*value);
-                write_seen(seen, to);
+                totals.write_seen(seen, to);
             }
             Contribution::Reset(seen) => {
-                to.byte(2);
-                write_seen(seen, to);
+                to.byte(totals as u8 + 2);
+                totals.write_seen(seen, to);
             }
         }
     }
 
     fn read(from: &mut StoreReader<'_, A>) -> Result<Self, DecodeError> {
-        match from.byte()? {
+        let tag = from.byte()?;
+        let totals = if tag < Totals::Fractional as u8 { Totals::Whole } else { Totals::Fractional };
+        match tag - totals as u8 {
             0 => {
                 // A run is identified by the counter of its first event.
                 let run = from.varint()?;
                 if !(1..=MAX_COUNTER).contains(&run) {
                     return Err(from.refuse(Reason::Overflow));
                 }
-                Ok(Contribution::Tally(Tally { run, total: from.signed()?.into(), reset: read_mark(from)? }))
+                Ok(Contribution::Tally(Tally { run, total: totals.read(from)?, reset: totals.read_mark(from)? }))
             }
-            1 => Ok(Contribution::Set { at: from.stamp()?, value: from.signed()?, seen: read_seen(from)? }),
-            2 => read_seen(from).map(Contribution::Reset),
+            1 => Ok(Contribution::Set { at: from.stamp()?, value: from.signed()?, seen: totals.read_seen(from)? }),
+            2 => totals.read_seen(from).map(Contribution::Reset),
             _ => Err(from.refuse(Reason::NotCanonical)),
         }
     }
 }
 
-fn write_mark<A: ActorBytes>(mark: Mark, to: &mut StoreWriter<A>) {
-    to.varint(mark.upto);
-    to.signed(mark.total.whole());
+/// The form of the totals in a payload, and the first tag of that form.
+#[derive(Clone, Copy, PartialEq)]
+enum Totals {
+    Whole = 0,
+    Fractional = 3,
 }
 
-fn read_mark<A: ActorBytes>(from: &mut StoreReader<'_, A>) -> Result<Mark, DecodeError> {
-    Ok(Mark { upto: from.varint()?, total: from.signed()?.into() })
-}
-
-fn write_seen<A: ActorBytes>(seen: &[Seen<A>], to: &mut StoreWriter<A>) {
-    to.varint(seen.len() as u64);
-    for Seen { run, mark } in seen {
-        to.dot(run);
-        write_mark(*mark, to);
+impl Totals {
+    fn write<A: ActorBytes>(self, total: Decimal, to: &mut StoreWriter<A>) {
+        to.signed(total.whole());
+        if self == Self::Fractional {
+            to.signed(total.part());
+        }
     }
-}
 
-fn read_seen<A: ActorBytes>(from: &mut StoreReader<'_, A>) -> Result<Vec<Seen<A>>, DecodeError> {
-    (0..from.varint()?).map(|_| Ok(Seen { run: from.dot()?, mark: read_mark(from)? })).collect()
+    fn read<A: ActorBytes>(self, from: &mut StoreReader<'_, A>) -> Result<Decimal, DecodeError> {
+        let (whole, part) = (from.signed()?, if self == Self::Fractional { from.signed()? } else { 0 });
+        Decimal::from_parts(whole, part).ok_or_else(|| from.refuse(Reason::Overflow))
+    }
+
+    fn write_mark<A: ActorBytes>(self, mark: Mark, to: &mut StoreWriter<A>) {
+        to.varint(mark.upto);
+        self.write(mark.total, to);
+    }
+
+    fn read_mark<A: ActorBytes>(self, from: &mut StoreReader<'_, A>) -> Result<Mark, DecodeError> {
+        Ok(Mark { upto: from.varint()?, total: self.read(from)? })
+    }
+
+    fn write_seen<A: ActorBytes>(self, seen: &[Seen<A>], to: &mut StoreWriter<A>) {
+        to.varint(seen.len() as u64);
+        for Seen { run, mark } in seen {
+            to.dot(run);
+            self.write_mark(*mark, to);
+        }
+    }
+
+    fn read_seen<A: ActorBytes>(self, from: &mut StoreReader<'_, A>) -> Result<Vec<Seen<A>>, DecodeError> {
+        (0..from.varint()?).map(|_| Ok(Seen { run: from.dot()?, mark: self.read_mark(from)? })).collect()
+    }
 }
 
 /// 0 for never; 1, then the time.

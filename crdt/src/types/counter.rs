@@ -5,7 +5,7 @@ mod undo;
 use causal::{Actor, ActorBytes, ActorId, Dot, DotFun, Hlc, Run};
 
 use crate::kernel::undo::Renames;
-use crate::{Edit, Error, Mark, Payload, Seen, Tallies, Tally};
+use crate::{Decimal, Edit, Error, Mark, Payload, Seen, Tallies, Tally};
 use crate::{dot_store, store_bytes};
 
 /// The payload of a live dot in a [`Counter`] or a [`Num`].
@@ -27,6 +27,14 @@ pub enum Contribution<A> {
 }
 
 impl<A> Contribution<A> {
+    /// Returns whether none of its totals has a fraction.
+    pub(super) fn is_whole(&self) -> bool {
+        match self {
+            Contribution::Tally(tally) => tally.total.is_whole() && tally.reset.total.is_whole(),
+            _ => self.seen().iter().all(|it| it.mark.total.is_whole()),
+        }
+    }
+
     fn seen(&self) -> &[Seen<A>] {
         match self {
             Contribution::Tally(_) => &[],
@@ -62,6 +70,7 @@ impl<A: Actor> Payload<A> for Contribution<A> {
 
     fn renumbered(&self, number: &mut dyn FnMut(u64) -> u64) -> Option<Self> {
         let Contribution::Reset(seen) = self else { return None };
+        seen.iter().all(|it| it.mark.total.is_whole()).then_some(())?;
         let renumber = |Seen { run: old, mark }: &Seen<A>| {
             let run = Dot { actor: old.actor.clone(), counter: number(old.counter) };
             let upto = run.counter.wrapping_add(number(mark.upto.wrapping_sub(old.counter)));
@@ -111,10 +120,10 @@ fn check_not_advanced<A: Actor>(place: &Edit<'_, Live<A>>) -> Result<(), Error<A
 }
 
 /// Adds to the actor's running total, and returns the new dot.
-fn increment<A: Actor>(mut place: Edit<'_, Live<A>>, amount: i64) -> Result<Dot<A>, Error<A>> {
+fn increment<A: Actor>(mut place: Edit<'_, Live<A>>, amount: Decimal) -> Result<Dot<A>, Error<A>> {
     let actor = place.actor().clone();
     let tallies = tallies(place.everything()); // an increment does not depend on the client's context
-    let (mut tally, replaced) = tallies.increment(&Dot { actor, counter: 1 }, amount.into()).ok_or(Error::Overflow)?;
+    let (mut tally, replaced) = tallies.increment(&Dot { actor, counter: 1 }, amount).ok_or(Error::Overflow)?;
     let begins = replaced.is_none();
     let dot = place.mint(|dot| {
         tally.run = if begins { dot.counter } else { tally.run };
@@ -159,7 +168,12 @@ impl<A: Actor> Counter<A> {
     /// Returns the sum, saturating at the bounds of `i64`.
     #[must_use]
     pub fn value(&self) -> i64 {
-        tallies(self.live.iter()).value().whole()
+        self.exact().whole()
+    }
+
+    /// Returns the sum with its fraction, which only the numbers of a JSON value have.
+    pub(crate) fn exact(&self) -> Decimal {
+        tallies(self.live.iter()).value()
     }
 }
 
@@ -170,6 +184,10 @@ impl<A: Actor> Edit<'_, Counter<A>> {
     /// [`Error::Overflow`] if the actor's running total would overflow `i64`; [`Error::Lease`] or [`Error::Exhausted`]
     /// if no dot can be minted.
     pub fn add(&mut self, amount: i64) -> Result<(), Error<A>> {
+        self.add_exactly(amount.into())
+    }
+
+    pub(crate) fn add_exactly(&mut self, amount: Decimal) -> Result<(), Error<A>> {
         increment(self.field(|counter| &counter.live, |counter| &mut counter.live), amount).map(drop)
     }
 }
@@ -237,7 +255,7 @@ impl<A: Actor> Edit<'_, Num<A>> {
     /// # Errors
     /// Those of [`Edit::<Counter<A>>::add`].
     pub fn add(&mut self, amount: i64) -> Result<(), Error<A>> {
-        increment(self.field(|num| &num.live, |num| &mut num.live), amount).map(drop)
+        increment(self.field(|num| &num.live, |num| &mut num.live), amount.into()).map(drop)
     }
 
     /// Sets the number, replacing the current value.

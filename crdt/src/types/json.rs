@@ -9,7 +9,9 @@ use serde_json::Value;
 use crate::bytes::change::{ChangeKind, Changes};
 use crate::types::json::atom::Atom;
 use crate::types::register::last;
-use crate::{AwMap, Boxed, Counter, DotStore, Edit, Error, List, Stamped, StoreBytes, Text, dot_store};
+use crate::{
+    AwMap, Boxed, Counter, Decimal, DotStore, Edit, Error, List, PathSegment, Stamped, StoreBytes, Text, dot_store,
+};
 
 /// Any JSON value, nested up to [`MAX_DEPTH`](crate::MAX_DEPTH) levels.
 ///
@@ -113,6 +115,52 @@ impl<A: Actor> Json<A> {
         self.array()?.get(index)
     }
 
+    /// Returns the value at a path of names and indexes.
+    #[must_use]
+    pub fn at(&self, path: &[PathSegment]) -> Option<&Self> {
+        path.iter().try_fold(self, |place, segment| match segment {
+            PathSegment::Index(index) => place.index(*index),
+            name => place.key(&name.to_string()),
+        })
+    }
+
+    /// Returns whether the value is an object, which may be empty.
+    #[must_use]
+    pub fn is_object(&self) -> bool {
+        self.kind() == Some(&Atom::Object)
+    }
+
+    /// Returns whether the value is an array, which may be empty.
+    #[must_use]
+    pub fn is_array(&self) -> bool {
+        self.kind() == Some(&Atom::Array)
+    }
+
+    /// Returns whether the value is a text, which may be empty.
+    #[must_use]
+    pub fn is_text(&self) -> bool {
+        self.kind() == Some(&Atom::Text)
+    }
+
+    /// Returns whether concurrent writes have left different values at this place.
+    #[must_use]
+    pub fn has_conflict(&self) -> bool {
+        self.conflicting().len() > 1
+    }
+
+    /// Returns the paths of all places that [have a conflict](Self::has_conflict). O(n).
+    #[must_use]
+    pub fn paths_with_conflicts(&self) -> Vec<Vec<PathSegment>> {
+        let members =
+            self.object().into_iter().flat_map(AwMap::iter).map(|(key, it)| (PathSegment::Name(key.clone()), it));
+        let elements = (0..).map(PathSegment::Index).zip(self.array().into_iter().flat_map(List::iter));
+        let mut paths = Vec::from_iter(self.has_conflict().then(Vec::new));
+        for (segment, inner) in members.chain(elements) {
+            paths.extend(inner.paths_with_conflicts().into_iter().map(|rest| [vec![segment.clone()], rest].concat()));
+        }
+        paths
+    }
+
     /// Returns the members, if the value is an object that has any.
     #[must_use]
     pub fn object(&self) -> Option<&AwMap<String, Self>> {
@@ -129,6 +177,14 @@ impl<A: Actor> Json<A> {
     #[must_use]
     pub fn text(&self) -> Option<&Text<A>> {
         self.text.store().filter(|_| self.kind() == Some(&Atom::Text))
+    }
+
+    /// Returns whether all that a delta inserts into arrays and texts is anchored in the same one.
+    #[cfg(feature = "hub")]
+    pub(crate) fn has_anchors_of(&self, delta: &Self) -> bool {
+        delta.text.store().is_none_or(|text| self.text.or_empty().characters().has_anchors_of(text.characters()))
+            && delta.array.store().is_none_or(|array| self.array.or_empty().has_anchors_of(array, Self::has_anchors_of))
+            && delta.object.store().is_none_or(|object| self.object.or_empty().all_with(object, Self::has_anchors_of))
     }
 
     /// Returns the kinds whose contents show, also if a concurrent write has removed their atom.
@@ -168,7 +224,7 @@ impl<A: Actor> Json<A> {
                 let members = self.object.get().into_iter().flat_map(AwMap::iter);
                 members.map(|(key, value)| (key.clone(), value.to_value())).collect()
             }
-            primitive => primitive.to_value(self.increments.get().map_or(0, Counter::value)),
+            primitive => primitive.to_value(self.increments.get().map(Counter::exact).unwrap_or_default()),
         }
     }
 }
@@ -202,23 +258,76 @@ impl<A: Actor> Edit<'_, Json<A>> {
     /// # Errors
     /// [`Error::Overflow`] if an integer, or the increments together, would exceed 64 bits, and those of [`Self::set`].
     pub fn add(&mut self, amount: i64) -> Result<(), Error<A>> {
+        self.add_exactly(amount.into())
+    }
+
+    /// Like [`Self::add`], for an amount with a fraction. If the amount or the increments together do not fit a
+    /// [`Decimal`], the sum is [set](Self::set) instead, and concurrent sums of that kind are a conflict.
+    ///
+    /// # Errors
+    /// [`Error::Overflow`] if the sum is not finite, and those of [`Self::set`].
+    pub fn add_float(&mut self, amount: f64) -> Result<(), Error<A>> {
+        match amount.to_string().parse().map_or(Err(Error::Overflow), |exact| self.add_exactly(exact)) {
+            Err(Error::Overflow) => {
+                let sum = self.current().to_value().as_f64().unwrap_or(0.0) + amount;
+                if sum.is_finite() { self.set(sum) } else { Err(Error::Overflow) }
+            }
+            done => done,
+        }
+    }
+
+    fn add_exactly(&mut self, amount: Decimal) -> Result<(), Error<A>> {
         let integer: Option<i128> = match self.kind() {
             Some(Atom::Integer(number)) => Some(number.into()),
             Some(Atom::Large(number)) => Some(number.into()),
             Some(Atom::Float(_)) => None,
             _ => self.clear().map(|()| None)?,
         };
-        let added = self.field(|it| &it.increments, |it| &mut it.increments).current().get().map_or(0, Counter::value);
-        let sum = integer.unwrap_or(0) + i128::from(added.checked_add(amount).ok_or(Error::Overflow)?);
+        let added = self.field(|it| &it.increments, |it| &mut it.increments).current();
+        let added = added.get().map(Counter::exact).unwrap_or_default().checked_add(amount).ok_or(Error::Overflow)?;
+        let sum = integer.unwrap_or(0) + i128::from(added.whole());
         if !(i64::MIN.into()..=u64::MAX.into()).contains(&sum) {
             return Err(Error::Overflow);
         }
-        self.or_fail_all(|place| place.field(|it| &it.increments, |it| &mut it.increments).inside().add(amount))
+        let outcome = self.field(|it| &it.increments, |it| &mut it.increments).inside().add_exactly(amount);
+        if outcome == Err(Error::Overflow) { outcome } else { self.or_fail_all(|_| outcome) }
     }
 
     /// Descends into a member of the object. Any other value is first replaced by an empty object.
     pub fn key(&mut self, key: impl Into<String>) -> Edit<'_, Json<A>> {
         self.object().into_at(key.into())
+    }
+
+    /// Runs a change on the value at a path, which it follows as [`Self::key`] and [`Self::index`] do.
+    ///
+    /// # Errors
+    /// Those of [`Self::index`] and of `change`, and [`Error::TooDeep`].
+    pub fn at<R>(
+        &mut self,
+        path: &[PathSegment],
+        change: impl FnOnce(&mut Edit<'_, Json<A>>) -> Result<R, Error<A>>,
+    ) -> Result<R, Error<A>> {
+        match path {
+            _ if path.len() > crate::MAX_DEPTH.into() => Err(Error::TooDeep),
+            [] => change(self),
+            [PathSegment::Index(index), rest @ ..] => self.index(*index)?.at(rest, change),
+            [name, rest @ ..] => self.key(name.to_string()).at(rest, change),
+        }
+    }
+
+    /// Removes the member or element at a path. With an empty path the value becomes `null`.
+    ///
+    /// # Errors
+    /// Those of [`Self::at`].
+    pub fn remove_at(&mut self, path: &[PathSegment]) -> Result<(), Error<A>> {
+        match path {
+            [] => self.clear(),
+            [parent @ .., PathSegment::Index(index)] => self.at(parent, |it| {
+                it.index(*index)?;
+                it.array().remove(*index)
+            }),
+            [parent @ .., name] => self.at(parent, |it| it.remove(name.to_string())),
+        }
     }
 
     /// Removes a member, if the value is an object.

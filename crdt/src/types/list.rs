@@ -111,6 +111,13 @@ impl<S: DotStore> List<S> {
         self.items.entries().get(id).filter(|item| !item.present.is_empty()).map(|item| &item.value)
     }
 
+    /// Returns whether a delta's slots [have their anchors](Seq::has_anchors_of), and `holds` is true of each value in it.
+    #[cfg(feature = "hub")]
+    pub(crate) fn has_anchors_of(&self, delta: &Self, holds: impl Fn(&S, &S) -> bool) -> bool {
+        self.slots.has_anchors_of(&delta.slots)
+            && self.items.all_with(&delta.items, |ours, theirs| holds(&ours.value, &theirs.value))
+    }
+
     /// Finds the stale slots. O(n log n).
     fn index(&mut self) {
         self.stale.clear();

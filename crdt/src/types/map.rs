@@ -98,6 +98,15 @@ impl<S: PartialEq> PartialEq for Held<'_, S> {
 }
 
 impl<K: Ord + Clone, S: DotStore> AwMap<K, S> {
+    /// Returns whether `holds` is true of each entry of a delta and this map's entry under its key.
+    #[cfg(feature = "hub")]
+    pub(crate) fn all_with(&self, delta: &Self, holds: impl Fn(&S, &S) -> bool) -> bool {
+        delta.all().all(|(key, theirs)| match self.entries.get(key) {
+            Some(ours) => holds(ours, &theirs),
+            None => holds(&self.packed.as_ref().and_then(|all| all.get(key)).unwrap_or_default(), &theirs),
+        })
+    }
+
     /// Returns the value under a key, if it has visible contents. O(log n).
     #[must_use]
     pub fn get<Q: Ord + ?Sized>(&self, key: &Q) -> Option<&S>

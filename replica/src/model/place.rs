@@ -27,13 +27,26 @@ pub enum CellKind {
     /// Application data attached to a key, such as the progress of consumer groups. Notes alone do not make the key
     /// exist, and are removed with it.
     Note,
+    /// A creation of a document, whose contents the application keeps in notes.
+    Document,
 }
 
 impl CellKind {
     /// The kinds of which a key has many cells.
     pub const COLLECTIONS: [Self; 5] = [Self::Member, Self::Field, Self::Score, Self::Item, Self::Entry];
-    const ALL: [Self; 8] =
-        [Self::Value, Self::Member, Self::Field, Self::Score, Self::Item, Self::Deadline, Self::Entry, Self::Note];
+    /// The kinds whose cells a key counts.
+    const COUNTED: [Self; 6] = [Self::Member, Self::Field, Self::Score, Self::Item, Self::Entry, Self::Document];
+    const ALL: [Self; 9] = [
+        Self::Value,
+        Self::Member,
+        Self::Field,
+        Self::Score,
+        Self::Item,
+        Self::Deadline,
+        Self::Entry,
+        Self::Note,
+        Self::Document,
+    ];
 
     /// The byte that encodes the kind in records and messages.
     pub(crate) fn code(self) -> u8 {
@@ -68,11 +81,30 @@ impl CellKind {
 
 /// The number of present cells of each collection kind in a key.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Counts([u64; CellKind::COLLECTIONS.len()]);
+#[serde(from = "SentCounts", into = "SentCounts")]
+pub struct Counts([u64; CellKind::COUNTED.len()]);
+
+/// [`Counts`] in a message. The number of documents is in the high bits of the last number.
+#[derive(Serialize, Deserialize)]
+struct SentCounts([u64; CellKind::COLLECTIONS.len()]);
+
+const DOCUMENTS_SHIFT: u32 = 48;
+
+impl From<Counts> for SentCounts {
+    fn from(Counts([members, fields, scores, items, entries, documents]): Counts) -> Self {
+        Self([members, fields, scores, items, entries | documents.min(u16::MAX.into()) << DOCUMENTS_SHIFT])
+    }
+}
+
+impl From<SentCounts> for Counts {
+    fn from(SentCounts([members, fields, scores, items, last]): SentCounts) -> Self {
+        Self([members, fields, scores, items, last & ((1 << DOCUMENTS_SHIFT) - 1), last >> DOCUMENTS_SHIFT])
+    }
+}
 
 impl Counts {
     fn position(kind: CellKind) -> Option<usize> {
-        CellKind::COLLECTIONS.iter().position(|other| *other == kind)
+        CellKind::COUNTED.iter().position(|other| *other == kind)
     }
 
     /// Returns the count for a kind; 0 for a kind that is not a collection.
@@ -92,7 +124,7 @@ impl Counts {
 
     /// Kinds with their counts, those that are 0 among them, in the order in which they are shown.
     pub(crate) fn iter(&self) -> impl Iterator<Item = (CellKind, u64)> {
-        CellKind::COLLECTIONS.into_iter().zip(self.0)
+        CellKind::COUNTED.into_iter().zip(self.0)
     }
 
     /// The type that a key with these counts shows. `value` says whether it also has a string value.

@@ -72,7 +72,7 @@ pub(crate) fn unpack_into(key: &mut KeyRecord, bytes: &[u8], names: &Names) -> R
     key.has_deadline = head & 4 == 4;
     if head & 2 == 2 {
         let kinds = unpacker.byte()?;
-        if kinds > 0x1f {
+        if kinds > 0x3f {
             return Err(damaged("unknown cell kind"));
         }
         for (_, count) in key.counts.all_mut().iter_mut().enumerate().filter(|(bit, _)| kinds >> bit & 1 == 1) {

@@ -1,5 +1,6 @@
 //! Measures the server against redis-server and against fixed targets: throughput and p99 under redis-benchmark,
-//! CPU per command, three nodes, memory, overload, latency while a node stalls, zones, and queues and large keys.
+//! CPU per command, three nodes, memory, overload, latency while a node stalls, zones, documents, and queues and
+//! large keys.
 //! It is one run on one machine.
 //!
 //! `cargo bench -p server --bench targets [-- part of a name ..]` needs Debian's packages redis-server and redis-tools,
@@ -12,6 +13,7 @@
 
 mod cluster;
 mod costs;
+mod documents;
 mod load;
 mod servers;
 mod zones;
@@ -56,6 +58,7 @@ fn main() {
     overload(&chosen, &scratch.path().join("overload"));
     cluster::run(&chosen, &scratch.path().join("three"));
     zones::run(&chosen, &scratch.path().join("zones"));
+    documents::run(&chosen, &scratch.path().join("documents"));
     costs::run(&chosen, &scratch.path().join("costs"));
 }
 

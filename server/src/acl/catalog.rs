@@ -27,6 +27,7 @@ pub(crate) const CATEGORIES: &[&str] = &[
     "transaction",
     "scripting",
     "dot",
+    "json",
 ];
 
 /// The number of a command, or of a subcommand.

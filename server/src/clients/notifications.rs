@@ -8,7 +8,7 @@
 use std::sync::atomic::{AtomicU16, Ordering};
 
 use crate::config::notify_flags::{
-    CONCURRENCY, EVICTED, EXPIRED, Flag, Flags, GENERIC, HASH, LIST, MISS, NEW, SET, SORTED, STREAM, STRING,
+    CONCURRENCY, EVICTED, EXPIRED, Flag, Flags, GENERIC, HASH, LIST, MISS, MODULE, NEW, SET, SORTED, STREAM, STRING,
 };
 
 /// Every event, and its class.
@@ -49,6 +49,24 @@ pub(crate) const EVENTS: &[(Flag, &[&str])] = &[
             "xgroup-delconsumer",
             "xgroup-destroy",
             "xgroup-setid",
+        ],
+    ),
+    (
+        MODULE,
+        &[
+            "json.set",
+            "json.merge",
+            "json.del",
+            "json.clear",
+            "json.numincrby",
+            "json.nummultby",
+            "json.toggle",
+            "json.strappend",
+            "json.arrappend",
+            "json.arrinsert",
+            "json.arrpop",
+            "json.arrtrim",
+            "json.sync",
         ],
     ),
     (EVICTED, &["evicted"]),

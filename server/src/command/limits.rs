@@ -1,8 +1,10 @@
 //! Size limits on keys, members and values.
 
 use replica::{ByteString, Capabilities};
+use serde_json::Value;
 
 use crate::config::MAX_NAME_BYTES;
+use crate::keyspace::document;
 use crate::keyspace::dump::{Contents, Dump};
 use crate::keyspace::stream::{self, group};
 use crate::node::Node;
@@ -71,6 +73,27 @@ pub(super) fn names(arguments: &Arguments<'_>, from: usize, node: &Node) -> Resu
     checked.collect()
 }
 
+pub(super) fn require_documents(node: &Node) -> Result<(), Reply> {
+    node.require(Capabilities::DOCUMENTS, "has no JSON documents")
+}
+
+/// Parses a value for a document.
+pub(super) fn parse_json(text: &[u8], node: &Node) -> Result<Value, Reply> {
+    check_document(text.len(), node)?;
+    let value = serde_json::from_slice(text).map_err(|why| Reply::error(format!("ERR invalid JSON: {why}")))?;
+    let (bytes, depth) = document::measure(&value);
+    if depth > crdt::MAX_DEPTH.into() {
+        return Err(Reply::error(format!("ERR a document nests at most {} levels deep", crdt::MAX_DEPTH)));
+    }
+    check_document(bytes, node).map(|()| value)
+}
+
+/// Refuses, before any work, to add more to a document than it may hold.
+pub(super) fn check_document(bytes: usize, node: &Node) -> Result<(), Reply> {
+    let limit = node.config.max_document_bytes.get();
+    if bytes as u64 <= limit { Ok(()) } else { Err(Reply::error(format!("ERR {}", document::too_large(bytes, limit)))) }
+}
+
 impl Dump {
     /// Checks that the dump may be stored under `key`. Whatever its origin, the limits on client writes apply.
     ///
@@ -106,6 +129,10 @@ impl Dump {
             Contents::List(elements) => {
                 cells = elements.len();
                 elements.iter().try_for_each(|element| check_value(node, &element.0))?;
+            }
+            Contents::Json(text) => {
+                require_documents(node)?;
+                parse_json(&text.0, node)?;
             }
             Contents::Stream(entries) => {
                 cells = entries.len();

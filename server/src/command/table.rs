@@ -5,10 +5,10 @@ use crate::command::admin::{
     acl, cluster, connection, info, monitor, pubsub, reflection, sentinel, server, settings, wait,
 };
 use crate::command::data::{
-    bits, copies, expiry, field_expiry, geo, hashes, hyperloglog, keys, lcs, lists, sets, sorted, sorting, streams,
-    strings,
+    bits, copies, expiry, field_expiry, geo, hashes, hyperloglog, json, keys, lcs, lists, sets, sorted, sorting,
+    streams, strings,
 };
-use crate::command::dot::{anti_entropy, buckets, causal, coverage, export, faults, layout, status, with};
+use crate::command::dot::{anti_entropy, buckets, causal, coverage, devices, export, faults, layout, status, with};
 use crate::command::spec::Command;
 use crate::command::spec::categories::{categories, categories_of_sub};
 use crate::command::{scripting, transactions};
@@ -36,6 +36,9 @@ pub(crate) fn all() -> impl Iterator<Item = &'static Command> {
         sets::COMMANDS,
         hashes::COMMANDS,
         field_expiry::COMMANDS,
+        json::reads::COMMANDS,
+        json::writes::COMMANDS,
+        json::arrays::COMMANDS,
         pubsub::COMMANDS,
         info::COMMANDS,
         settings::COMMANDS,
@@ -44,6 +47,7 @@ pub(crate) fn all() -> impl Iterator<Item = &'static Command> {
         sentinel::COMMANDS,
         causal::COMMANDS,
         export::COMMANDS,
+        devices::COMMANDS,
         with::COMMANDS,
         anti_entropy::COMMANDS,
         faults::COMMANDS,

@@ -13,6 +13,7 @@ use std::vec::IntoIter;
 use replica::{Answer, ByteString, Namespace, Operation};
 
 use crate::acl::Access;
+use crate::command::data::json;
 use crate::command::data::sorting::reads_other_slots;
 use crate::command::limits::check_name;
 use crate::command::requests::{RequestOptions, call_across, call_on_stored, request};
@@ -84,6 +85,7 @@ fn multi(_: &Arguments<'_>, session: &mut Session, _: &Arc<Node>) -> Step {
 
 /// Queues a command for `EXEC`.
 pub(super) fn queue(command: &Command, arguments: &Arguments<'_>, session: &mut Session) -> Reply {
+    let reshaped = json::for_resp3(arguments, session);
     let Some(transaction) = &mut session.transaction else { return Reply::error("ERR not in a transaction") };
     if command.name == "DOT.WITH" {
         transaction.is_broken = true;
@@ -108,7 +110,7 @@ pub(super) fn queue(command: &Command, arguments: &Arguments<'_>, session: &mut 
             "ERR a transaction takes up to {TRANSACTION_COMMANDS} commands and {TRANSACTION_BYTES} bytes in total"
         ));
     }
-    transaction.commands.push(arguments.to_kept());
+    transaction.commands.push(reshaped.unwrap_or_else(|| arguments.to_kept()));
     session.client.note_gathered(Some(transaction.commands.len()));
     Reply::status("QUEUED")
 }

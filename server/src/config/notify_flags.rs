@@ -28,8 +28,8 @@ pub(crate) const EVICTED: Flag = ('e', 1 << 9);
 
 pub(crate) const STREAM: Flag = ('t', 1 << 10);
 
-/// Types of modules, of which there are none.
-const MODULE: Flag = ('d', 1 << 11);
+/// Types of modules in Redis, and so documents.
+pub(crate) const MODULE: Flag = ('d', 1 << 11);
 
 pub(crate) const NEW: Flag = ('n', 1 << 12);
 

@@ -31,6 +31,8 @@ pub(super) const BACKLOG_BYTES: RangeInclusive<u64> = 1024 * 1024..=1 << 40;
 pub(super) const CACHE_BYTES: RangeInclusive<u64> = 0..=1 << 40;
 pub(super) const STREAM_BYTES_PER_S: RangeInclusive<u64> = 64 * 1024..=1 << 40;
 pub(super) const STREAM_LATENCY_MS: RangeInclusive<u64> = 1..=60_000;
+pub(super) const SYNC_RATE: RangeInclusive<u64> = 1..=1_000_000;
+pub(super) const DOCUMENT_BYTES: RangeInclusive<u64> = 1_024..=MAX_VALUE_BYTES / 2;
 pub(super) const SWITCH: RangeInclusive<u64> = 0..=1;
 pub(super) const DATA_BYTES: RangeInclusive<u64> = 0..=i64::MAX as u64;
 pub(super) const IDLE_S: RangeInclusive<u64> = 0..=i32::MAX as u64;
@@ -130,6 +132,12 @@ pub struct Config {
     pub max_disk: Setting,
     /// The seconds after which an idle client is disconnected; 0 for never.
     pub idle_s: Setting,
+    /// The number of messages that one device may send each second.
+    pub sync_rate: Setting,
+    /// The largest stored document.
+    pub max_document_bytes: Setting,
+    /// The memory for decoded documents.
+    pub document_cache_bytes: Setting,
     eviction: AtomicU8,
     is_local: AtomicBool,
     /// The Redis settings that were given and have no effect here, with their values.
@@ -177,6 +185,19 @@ impl Config {
             max_memory: setting("maxmemory", options.maxmemory, Unit::Bytes, DATA_BYTES),
             max_disk: setting("maxdisk", options.maxdisk, Unit::Bytes, DATA_BYTES),
             idle_s: setting("timeout", options.timeout, SECONDS, IDLE_S),
+            sync_rate: setting("sync-rate", options.sync.sync_rate, Unit::Count, SYNC_RATE),
+            max_document_bytes: setting(
+                "max-document-bytes",
+                options.sync.max_document_bytes,
+                Unit::Bytes,
+                DOCUMENT_BYTES,
+            ),
+            document_cache_bytes: setting(
+                "document-cache-bytes",
+                options.sync.document_cache_bytes,
+                Unit::Bytes,
+                CACHE_BYTES,
+            ),
             eviction: AtomicU8::new(options.maxmemory_policy as u8),
             is_local: AtomicBool::new(options.locality == Locality::Zone),
             ignored: Mutex::default(),
@@ -186,7 +207,8 @@ impl Config {
     /// Returns every numeric setting that `CONFIG SET` can change.
     pub fn all(&self) -> impl Iterator<Item = &Setting> {
         let limits = [&self.command_bytes, &self.cache_bytes, &self.max_memory, &self.max_disk];
-        self.settings().into_iter().chain(limits).chain([&self.expiry_grace_ms, &self.idle_s])
+        let documents = [&self.sync_rate, &self.max_document_bytes, &self.document_cache_bytes];
+        self.settings().into_iter().chain(limits).chain([&self.expiry_grace_ms, &self.idle_s]).chain(documents)
     }
 
     /// Returns the value of `maxmemory-policy`.

@@ -1,6 +1,7 @@
 //! Limits the number of concurrent HTTP requests, counting each until its response has been sent.
 //!
-//! Requests over the limit wait, as do all requests until the node accepts clients. Health checks are exempt.
+//! Requests over the limit wait, as do all requests until the node accepts clients. Health checks and
+//! devices are exempt.
 //! Long-lived `/merges` streams have a separate limit, and large bodies share a memory budget.
 
 use std::pin::Pin;
@@ -20,8 +21,8 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::timeout;
 
 use crate::config::MAX_VALUE_BYTES;
-use crate::http::App;
 use crate::http::problem::{Problem, problem};
+use crate::http::{App, sync};
 
 /// The maximum number of concurrent requests. Each may hold a value of the maximum size.
 const REQUESTS: usize = 256;
@@ -73,7 +74,7 @@ impl ConcurrencyLimit {
 }
 
 pub(super) async fn wait(State(app): State<App>, request: Request, next: Next) -> Response {
-    if ["/health", "/ready"].contains(&request.uri().path()) {
+    if ["/health", "/ready", sync::PATH].contains(&request.uri().path()) {
         return next.run(request).await;
     }
     let (head, body) = request.into_parts();

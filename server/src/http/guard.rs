@@ -13,7 +13,7 @@ use base64::engine::general_purpose::STANDARD;
 
 use super::commands::USER;
 use super::problem::problem;
-use super::{App, headers};
+use super::{App, headers, sync};
 use crate::acl::{Occasion, User};
 use crate::config::MAX_VALUE_BYTES;
 
@@ -27,6 +27,10 @@ pub(super) async fn check(State(app): State<App>, request: Request, next: Next) 
 }
 
 async fn serve(app: App, request: Request, next: Next) -> Response {
+    // Devices have tokens of their own.
+    if request.uri().path() == sync::PATH {
+        return next.run(request).await;
+    }
     if is_cross_site(request.headers(), !app.node.acl.is_open()) {
         return problem(
             StatusCode::FORBIDDEN,

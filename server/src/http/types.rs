@@ -31,6 +31,7 @@ pub(super) async fn read(State(app): State<App>, uri: Uri, asked: Asked<QueryOpt
         "hash" => words([b"HGETALL", &key[..]]),
         "set" => words([b"SMEMBERS", &key[..]]),
         "list" => words([b"LRANGE", &key[..], b"0", b"-1"]),
+        "ReJSON-RL" => words([b"JSON.GET", &key[..]]),
         "stream" => words([b"XRANGE", &key[..], b"-", b"+"]),
         _ => words([b"ZRANGE", &key[..], b"0", b"-1", b"WITHSCORES"]),
     };
@@ -39,11 +40,15 @@ pub(super) async fn read(State(app): State<App>, uri: Uri, asked: Asked<QueryOpt
         return Err(refused(&why));
     }
     let ttl = Some(ttl).filter(|ttl| matches!(ttl, Reply::Integer(ms) if *ms >= 0));
+    let value = match &value {
+        Reply::Bulk(text) if kind == "ReJSON-RL" => serde_json::from_slice(text).unwrap_or_default(),
+        other => json::of(other),
+    };
     let shown = json!({
         "key": json::text(&key),
         "type": kind,
         "ttl_ms": ttl.as_ref().map(json::of),
-        "value": json::of(&value),
+        "value": value,
     });
     Ok(Json(shown).into_response())
 }

@@ -9,6 +9,7 @@ use crdt::reading;
 use replica::{ByteString, CellId, CellKind, CellState, Failure, Found, Keys, Position, Read, Write};
 use serde::{Deserialize, Serialize};
 
+use crate::keyspace::document;
 use crate::keyspace::stream::progress::Marks;
 use crate::keyspace::stream::state::{self, State};
 use crate::keyspace::stream::{EntryId, group};
@@ -33,6 +34,8 @@ pub enum Contents {
     Stream(Vec<(ByteString, ByteString)>),
     /// Fields with their values and expiry times, of which at least one is set.
     ExpiringHash(Vec<(ByteString, ByteString, Option<u64>)>),
+    /// The value of a document, as JSON.
+    Json(ByteString),
 }
 
 impl Contents {
@@ -67,12 +70,13 @@ impl Contents {
             }
             Contents::List(_) => "quicklist",
             Contents::Stream(_) => "stream",
+            Contents::Json(_) => "raw",
         }
     }
 
     fn is_empty(&self) -> bool {
         match self {
-            Contents::String(_) => false,
+            Contents::String(_) | Contents::Json(_) => false,
             Contents::Set(members) => members.is_empty(),
             Contents::Hash(fields) => fields.is_empty(),
             Contents::ExpiringHash(fields) => fields.is_empty(),
@@ -121,7 +125,8 @@ impl Dump {
                     let late = entries.filter(|(id, cell)| *id <= marks.last && marks.is_unread(*id, cell));
                     marks.for_copy(late.map(|(id, _)| id).collect())
                 };
-                let notes = found.of(CellKind::Note).filter_map(|(name, cell)| match group::marks_in(name, cell) {
+                let notes = found.of(CellKind::Note).filter(|(name, _)| !document::is_part(name));
+                let notes = notes.filter_map(|(name, cell)| match group::marks_in(name, cell) {
                     Some(marks) => Some((owned(name), progress(marks))),
                     None => with_value((name, cell)),
                 });
@@ -141,6 +146,7 @@ impl Dump {
             CellKind::Item => Contents::List(
                 cells.filter_map(|(_, cell)| Some(ByteString(reading::winner(&cell.live)?.into_owned()))).collect(),
             ),
+            CellKind::Document => Contents::Json(document::value_in(found)?.to_string().into()),
             CellKind::Deadline | CellKind::Note => return None,
         };
         Some(Self { contents, deadline_ms: found.deadline_ms })
@@ -188,6 +194,7 @@ impl Dump {
                     keys.write(key, &Write::Put(CellKind::Note, notes.collect()))?;
                 }
             }
+            Contents::Json(text) => document::create(key, &text.0, keys)?,
             Contents::List(elements) => {
                 let mut last: Option<Vec<u8>> = None;
                 for element in elements {

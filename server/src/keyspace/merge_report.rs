@@ -20,7 +20,10 @@ pub fn describe(report: &MergeReport, view: &View) -> String {
     let database = if database.index() > 0 { format!(",\"db\":{database}") } else { String::new() };
     let mut json = format!("{{\"key\":{}{database}", quoted(key));
     let part = match &note.cell {
-        CellId { kind: CellKind::Value | CellKind::Deadline | CellKind::Item | CellKind::Note, .. } => String::new(),
+        CellId {
+            kind: CellKind::Value | CellKind::Deadline | CellKind::Item | CellKind::Note | CellKind::Document,
+            ..
+        } => String::new(),
         CellId { kind: CellKind::Member | CellKind::Score, name } => format!(",\"member\":{}", quoted(name)),
         CellId { kind: CellKind::Field, name } => format!(",\"field\":{}", quoted(name)),
         CellId { kind: CellKind::Entry, name } => {
@@ -47,6 +50,7 @@ pub fn type_name(kind: CellKind) -> &'static str {
         CellKind::Entry => "stream",
         CellKind::Deadline => "expiry",
         CellKind::Note => "note",
+        CellKind::Document => "ReJSON-RL",
     }
 }
 

@@ -35,6 +35,7 @@ fn place(key: &[u8], cell: &CellId) -> Vec<u8> {
         CellKind::Deadline => b'e',
         CellKind::Entry => b'x',
         CellKind::Note => b'n',
+        CellKind::Document => b'j',
     };
     [&(key.len() as u32).to_be_bytes(), key, &[kind], &cell.name].concat()
 }

@@ -19,6 +19,7 @@ use tokio::io::{AsyncRead, AsyncReadExt as _};
 use tokio::time::timeout;
 
 use crate::clients::pubsub::Topic;
+use crate::clients::rooms::News;
 use crate::peer::SILENT_TIME;
 use crate::peer::fault::Faults;
 use crate::peer::sequence::Sequence;
@@ -56,6 +57,8 @@ pub enum PeerFrame {
     Compressed,
     /// Neither end sends heartbeats on this connection until the next frame. It needs `Capabilities::QUIET`.
     Quiet,
+    /// News of a document that devices have open. It needs `Capabilities::DOCUMENTS`.
+    Room(News),
 }
 
 /// The most messages in one frame.

@@ -298,6 +298,7 @@ async fn listen_to(
             Received::Other(PeerFrame::Publish(topic, channel, payload)) => {
                 node.pubsub.publish(topic, &channel, &payload);
             }
+            Received::Other(PeerFrame::Room(news)) => node.hear_of_room(from, news),
             Received::Other(PeerFrame::Core(_) | PeerFrame::Turn | PeerFrame::Compressed | PeerFrame::Quiet) => {}
         }
         if is_noted {

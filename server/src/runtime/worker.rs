@@ -153,7 +153,7 @@ impl Shard {
         if let Some(Action::Write(_)) = actions.first()
             && let Action::Write(batch) = actions.remove(0)
         {
-            node.waiting_clients.wake(&batch);
+            node.wake(&batch);
             node.tracking.note(&batch, writer);
             self.disk.stage(batch);
             node.memory.note(worker, self.core.usage());

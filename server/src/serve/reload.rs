@@ -1,4 +1,4 @@
-//! Reloads the certificates and the ACL file on SIGHUP.
+//! Reloads the certificates, the ACL file and the keys for device tokens on SIGHUP.
 
 use std::sync::Arc;
 
@@ -10,7 +10,7 @@ use crate::os::signals::Hangups;
 fn reload(node: &Node) {
     match node.certificates.reload() {
         Ok(true) => tracing::info!("SIGHUP: reloaded the certificates"),
-        Ok(false) if node.options.aclfile.is_none() => {
+        Ok(false) if node.options.aclfile.is_none() && node.options.sync.sync_keys.is_none() => {
             tracing::info!("SIGHUP: there are no certificates and no ACL file to reload")
         }
         Ok(false) => {}
@@ -19,6 +19,11 @@ fn reload(node: &Node) {
     match node.options.aclfile.as_ref().map(|_| reload_acl(node)) {
         Some(Ok(())) => tracing::info!("SIGHUP: reloaded the ACL file"),
         Some(Err(why)) => tracing::error!("SIGHUP: keeping the current users: {why}"),
+        None => {}
+    }
+    match node.options.sync.sync_keys.as_ref().map(|path| node.device_keys.load(path)) {
+        Some(Ok(())) => tracing::info!("SIGHUP: reloaded the sync keys"),
+        Some(Err(why)) => tracing::error!("SIGHUP: keeping the current sync keys: {why}"),
         None => {}
     }
 }

@@ -16,12 +16,14 @@ use tokio::task::LocalSet;
 use uuid::Uuid;
 
 use crate::acl::Acl;
+use crate::acl::tokens::DeviceKeys;
 use crate::clients::Clients;
 use crate::clients::blocked::WaitingClients;
 use crate::clients::monitors::Monitors;
 use crate::clients::notifications::Notifications;
 use crate::clients::pause::Pause;
 use crate::clients::pubsub::PubSub;
+use crate::clients::rooms::Rooms;
 use crate::clients::tracking::Tracking;
 use crate::command::dispatch;
 use crate::config::{Config, Placement, ServeOptions, check_label};
@@ -29,6 +31,7 @@ use crate::error::Error;
 use crate::http::{self, Listener};
 use crate::keyspace::buckets::Buckets;
 use crate::keyspace::cursors::Cursors;
+use crate::keyspace::document::Documents;
 use crate::keyspace::functions::Functions;
 use crate::keyspace::scripts::Scripts;
 use crate::keyspace::slots::{self, Slots};
@@ -95,6 +98,7 @@ impl Node {
         let name = options.name.as_deref().map(check_label).transpose();
         let name = name.map_err(|why| Error::Setting("--name".to_owned(), why))?;
         let acl = Acl::new(&options)?;
+        let device_keys = DeviceKeys::new(options.sync.sync_keys.as_deref())?;
         let lock = if options.is_in_memory() { None } else { Some(identity::lock(&options.data)?) };
         let (clients, peers) = listen(&options)?;
         let pages = options.http.map(bind).transpose()?;
@@ -234,6 +238,9 @@ impl Node {
             has_orphans: AtomicBool::new(false),
             is_standalone: AtomicBool::new(false),
             has_met_member: AtomicBool::new(false),
+            documents: Documents::default(),
+            rooms: Rooms::default(),
+            device_keys,
             zone_lags: ZoneLags::default(),
             cross_slot: CrossSlotUse::default(),
             memory: Memory::new(workers),

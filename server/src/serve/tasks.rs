@@ -30,6 +30,25 @@ trait Task: Send {
     async fn run(&mut self, node: &Arc<Node>) -> Result<(), String>;
 }
 
+/// Renews and expires what nodes tell each other about open documents.
+struct Devices(Interval);
+
+#[async_trait]
+impl Task for Devices {
+    fn name(&self) -> &'static str {
+        "devices"
+    }
+
+    async fn wait(&mut self, _: &Node) {
+        self.0.tick().await;
+    }
+
+    async fn run(&mut self, node: &Arc<Node>) -> Result<(), String> {
+        node.renew_rooms();
+        Ok(())
+    }
+}
+
 async fn repeat(mut task: Box<dyn Task>, node: Arc<Node>) {
     let name = task.name();
     loop {
@@ -49,6 +68,7 @@ pub(super) fn start_on_worker(node: &Arc<Node>) {
         Box::new(Heartbeat(every(Duration::from_millis(HEARTBEAT_MS)))),
         Box::new(Announce { next: Instant::now() }),
         Box::new(Eviction),
+        Box::new(Devices(every(Duration::from_secs(1)))),
     ];
     if node.certificates.has_files() {
         tasks.push(Box::new(Certificates { checks: every(Certificates::CHECK_TIME), warned: None }));

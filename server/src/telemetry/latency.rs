@@ -57,7 +57,7 @@ impl Histogram {
 }
 
 /// The command groups of `COMMAND DOCS`, each with a histogram. The last holds the rest.
-const FAMILIES: [&str; 18] = [
+const FAMILIES: [&str; 19] = [
     "bitmap",
     "cluster",
     "connection",
@@ -66,6 +66,7 @@ const FAMILIES: [&str; 18] = [
     "geo",
     "hash",
     "hyperloglog",
+    "json",
     "list",
     "pubsub",
     "scripting",

@@ -2,8 +2,8 @@
 //!
 //! A backup is a sequence of RESP commands, which `redis-cli --pipe` accepts. It ends with a trailer that any server
 //! can execute: `ECHO "dotted-backup <version> <keys> <CRC32 of all preceding bytes, hexadecimal>"`. The version is 5
-//! if the file has a `SELECT`, the state of a stream or the TTL of a field, else 4 if it has a `DOT.IMPORT`, else 3 if it
-//! has functions or buckets, else 2 if it has consumer groups, else 1.
+//! if the file has a `SELECT`, a document, the state of a stream or the TTL of a field, else 4 if it has a `DOT.IMPORT`,
+//! else 3 if it has functions or buckets, else 2 if it has consumer groups, else 1.
 //!
 //! Restored writes get new dots from the target cluster, so no dot of the old cluster is reused.
 
@@ -219,6 +219,7 @@ impl Sink for ToFile {
     fn put(&mut self, command: Words) -> Result<(), Error> {
         self.version = self.version.max(match command[0].as_slice() {
             b"SELECT" | b"XSETID" | b"HPEXPIREAT" => 5,
+            b"DOT.IMPORT" if command.get(2).is_some_and(|kind| kind == b"json") => 5,
             b"DOT.IMPORT" => 4,
             b"XGROUP" => 2,
             _ => 1,

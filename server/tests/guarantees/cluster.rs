@@ -233,8 +233,21 @@ impl Cluster {
     }
 
     fn reply(&mut self, node: usize, words: &[ByteString]) -> Reply {
+        self.reply_on(node, words, |_| Session::without_connection())
+    }
+
+    /// Sends a device's pull or push for the key `k`, and returns the answer or the error.
+    pub fn for_device(&mut self, node: usize, is_push: bool, request: Vec<u8>) -> Result<Vec<u8>, String> {
+        let words = [if is_push { "DOT.PUSH" } else { "DOT.PULL" }.into(), "k".into(), request.into()];
+        match self.reply_on(node, &words, |node| command::device_session(b"k", is_push, node)) {
+            Reply::Bulk(answer) => Ok(answer.into()),
+            other => Err(format!("{other:?}")),
+        }
+    }
+
+    fn reply_on(&mut self, node: usize, words: &[ByteString], session: impl FnOnce(&Node) -> Session) -> Reply {
         self.node.assume_view(self.view(node));
-        let mut session = Session::without_connection();
+        let mut session = session(&self.node);
         session.quorums.locality = (self.zones > 1).then_some(replica::Locality::Zone);
         let mut step = command::run(&Arguments::kept(words), &mut session, &self.node);
         loop {

@@ -7,6 +7,7 @@
 #![allow(unreachable_pub, reason = "a test program has no public items")]
 
 mod cluster;
+mod documents;
 mod generate;
 mod scenario;
 mod spec;
@@ -48,9 +49,12 @@ fn every_write_command_is_generated() {
     }
     let all = Cluster::new(&[0; 3], 1).run(0, "ACL CAT write").reply;
     assert!(all.len() > 90);
-    // Libraries of functions are no keys, PFMERGE sends DOT.PFJOIN, and SWAPDB is refused.
-    let is_of_keys =
-        |name: &&String| !name.starts_with("function|") && !["dot.pfjoin", "swapdb"].contains(&name.as_str());
+    // Libraries of functions are no keys, PFMERGE sends DOT.PFJOIN, and SWAPDB is refused. documents.rs has documents.
+    let is_of_keys = |name: &&String| {
+        !name.starts_with("function|")
+            && !name.starts_with("json.")
+            && !["dot.pfjoin", "dot.push", "swapdb"].contains(&name.as_str())
+    };
     let missing: Vec<&String> = all.iter().filter(is_of_keys).filter(|name| !generated.contains(*name)).collect();
     assert!(missing.is_empty(), "add {missing:?} to generate.rs and spec/commands.rs");
 }

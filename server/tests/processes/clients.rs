@@ -96,3 +96,15 @@ fn django_and_channels_run_with_their_documented_settings() {
     let data = tempfile::tempdir().expect("a directory");
     run("python3", "django_site.py", &[port(&Process::serve(data.path(), &[]))]);
 }
+
+#[test]
+#[ignore = "needs redis-py"]
+fn json_of_redis_py() {
+    try_with("python3", "redis_py_json.py");
+}
+
+#[test]
+#[ignore = "needs node-redis"]
+fn json_of_node_redis() {
+    try_with("node", "node_redis_json.js");
+}

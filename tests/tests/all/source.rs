@@ -62,7 +62,7 @@ const LAYERS: &[(&str, &[&str])] = &[
     (
         "crdt/src",
         &[
-            "laws prelude serde_form",
+            "hub laws prelude serde_form",
             "durable",
             "types",
             "sequence stored token",
@@ -84,7 +84,7 @@ fn files(folder: impl AsRef<Path>, extension: &str) -> Vec<(PathBuf, String)> {
     for entry in std::fs::read_dir(root().join(&folder)).expect("a folder").flatten() {
         let path = folder.as_ref().join(entry.file_name());
         if entry.path().is_dir()
-            && entry.file_name() != "target"
+            && !["target", "node_modules"].iter().any(|name| entry.file_name() == *name)
             && !entry.file_name().to_string_lossy().starts_with('.')
         {
             found.extend(files(path, extension));

@@ -5,7 +5,7 @@ use causal::{Actor, Dot};
 
 use crate::kernel::undo::Renames;
 use crate::types::counter::{Contribution, Live, increment, tallies};
-use crate::{Edit, Error, Mark, Seen, Tally};
+use crate::{Decimal, Edit, Error, Mark, Seen, Tally};
 
 fn running<'l, A: Actor + 'l>(
     live: impl Iterator<Item = (&'l Dot<A>, &'l Contribution<A>)>,
@@ -14,9 +14,9 @@ fn running<'l, A: Actor + 'l>(
 }
 
 /// Returns the total of the same run among `live`, if it is there.
-fn total_in<A: Actor>(live: &Live<A>, dot: &Dot<A>, tally: &Tally) -> Option<i64> {
+fn total_in<A: Actor>(live: &Live<A>, dot: &Dot<A>, tally: &Tally) -> Option<Decimal> {
     let same = running(live.iter()).find(|(other, it)| other.actor == dot.actor && it.run == tally.run);
-    same.map(|(_, tally)| tally.total.whole())
+    same.map(|(_, tally)| tally.total)
 }
 
 /// Returns the live tally that still counts the increment with this dot.
@@ -37,18 +37,20 @@ pub(super) fn revert<A: Actor>(
 ) -> Result<(), Error<A>> {
     for (dot, tally) in running(added.iter()) {
         let (first, before) = (Dot { counter: tally.run, ..dot.clone() }, total_in(removed, dot, tally));
-        let amount = tally.total.whole().checked_sub(before.unwrap_or(0)).ok_or(Error::Overflow)?;
+        let amount = tally.total.checked_sub(before.unwrap_or_default()).ok_or(Error::Overflow)?;
         // If the run was reset and that was undone, another increment stands for it.
         let restored = Some(renames.latest(&first)).filter(|latest| *latest != first);
         match counting(place, restored.as_ref().unwrap_or(dot)) {
             // Undoing the only increment of a run leaves no zero behind.
-            Some((live, now)) if before.is_none() && now.total.whole() == amount && now.reset.upto == 0 => {
+            Some((live, now)) if before.is_none() && now.total == amount && now.reset.upto == 0 => {
                 let (run, mark) =
                     (Dot { counter: now.run, ..live.clone() }, Mark { upto: live.counter, total: now.total });
                 place.mint(|_| Contribution::Reset(vec![Seen { run, mark }]))?;
                 place.supersede(live);
             }
-            Some(_) => drop(increment(place.reborrow(), amount.checked_neg().ok_or(Error::Overflow)?)?),
+            Some(_) => {
+                drop(increment(place.reborrow(), Decimal::default().checked_sub(amount).ok_or(Error::Overflow)?)?)
+            }
             None => {}
         }
     }
@@ -74,7 +76,7 @@ pub(super) fn revert<A: Actor>(
     replaced.retain(|dot, it| !matches!(it, Contribution::Tally(tally) if total_in(added, dot, tally).is_some()));
     let total = tallies(replaced.iter());
     if !total.is_empty() {
-        let new = increment(place.reborrow(), total.value().whole())?;
+        let new = increment(place.reborrow(), total.value())?;
         running(replaced.iter())
             .for_each(|(dot, it)| renames.add(Dot { counter: it.run, ..dot.clone() }, 1, new.clone()));
     }

@@ -3,7 +3,7 @@
 use causal::{DecodeError, Reader, Reason};
 use serde_json::Value;
 
-use crate::ItemBytes;
+use crate::{Decimal, ItemBytes};
 
 #[derive(Clone, Debug, PartialEq)]
 pub(super) enum Atom {
@@ -40,10 +40,14 @@ impl Atom {
         matches!(self, Atom::Integer(_) | Atom::Large(_) | Atom::Float(_))
     }
 
-    /// Returns a primitive value. A number gets `added`, and becomes a float beyond the range of 64 bits.
-    pub(super) fn to_value(&self, added: i64) -> Value {
+    /// Returns a primitive value. A number gets `added`, and becomes a float with a fraction or beyond 64 bits.
+    pub(super) fn to_value(&self, added: Decimal) -> Value {
+        let float = || added.to_string().parse::<f64>().unwrap_or_default();
         let integer = |number: i128| {
-            let sum = number + i128::from(added);
+            if !added.is_whole() {
+                return (number as f64 + float()).into();
+            }
+            let sum = number + i128::from(added.whole());
             let exact = i64::try_from(sum).map(Value::from).or(u64::try_from(sum).map(Value::from));
             exact.unwrap_or_else(|_| (sum as f64).into())
         };
@@ -51,7 +55,7 @@ impl Atom {
             Atom::Bool(value) => (*value).into(),
             Atom::Integer(number) => integer((*number).into()),
             Atom::Large(number) => integer((*number).into()),
-            Atom::Float(number) => if added == 0 { *number } else { number + added as f64 }.into(),
+            Atom::Float(number) => if added == Decimal::default() { *number } else { number + float() }.into(),
             Atom::String(string) => string.clone().into(),
             Atom::Null | Atom::Text | Atom::Array | Atom::Object => Value::Null,
         }

@@ -11,11 +11,12 @@ use tokio::time::{Instant, timeout_at};
 use crate::acl::Access;
 use crate::command::data::blocking::AGAIN;
 use crate::command::data::expiry::Deadline;
+use crate::command::data::json;
 use crate::command::data::keys::{Listed, Walk};
 use crate::command::dot::{explain, modes};
 use crate::command::limits::{CELLS_TIMES_KEY_BYTES, check_member, check_name, check_value};
 use crate::command::requests::of_partition;
-use crate::command::requests::{call, read, request};
+use crate::command::requests::{ask_then, call, read, request};
 use crate::command::spec::access::KeyAccess;
 use crate::command::spec::events;
 use crate::command::spec::events::Events;
@@ -44,7 +45,7 @@ pub(crate) static COMMANDS: &[Command] = &[
         &["readonly"],
         ONE_KEY,
         "dot",
-        "key [FIELD f | MEMBER m]: returns the siblings, and the causal context that replaces them.",
+        "key [FIELD f | MEMBER m | PATH p]: returns the siblings, and the causal context that replaces them. Of a document, as JSON.SIBLINGS.",
         get,
     ),
     on_connection(
@@ -72,7 +73,7 @@ pub(crate) static COMMANDS: &[Command] = &[
         WRITE,
         ONE_KEY,
         "dot",
-        "key PICK n | LWW | MIN | MAX | BITOR | VALUE v [FIELD f], or key TYPE t: replaces the siblings with one value, or keeps one of the key's types.",
+        "key PICK n | LWW | MIN | MAX | BITOR | VALUE v [FIELD f | PATH p], or key TYPE t: replaces the siblings with one value, or keeps one of the key's types.",
         resolve,
     ).access(KeyAccess::All(Access::BOTH)).notifies(Events::Custom(events::dot_resolve)),
     on_connection(
@@ -175,13 +176,19 @@ fn options(arguments: &Arguments<'_>, from: usize, node: &Node) -> Result<Option
 }
 
 fn get(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
+    if arguments.len() == 4 && arguments.is(2, "PATH") {
+        return json::reads::ask_siblings(arguments.get(1), Some(arguments.get(3)), session.scope(), node);
+    }
     let cell = match options(arguments, 2, node).and_then(Options::only_cell) {
         Ok(cell) => cell,
         Err(refused) => return refused.into(),
     };
-    let (key, shared) = (arguments.get(1).to_vec(), Arc::clone(node));
-    let what = Read::Cells(either_member(&cell));
-    read(session, node, arguments.get(1), what, move |found| seen(&found, &key, &shown_member(cell, &found), &shared))
+    let (key, scope) = (arguments.get(1).to_vec(), session.scope());
+    let asked = request(session, node, &key, Operation::Read(Read::Cells(either_member(&cell))));
+    ask_then(asked, node, move |found, node| match (found.kind, cell.kind) {
+        (Some(CellKind::Document), CellKind::Value) => json::reads::ask_siblings(&key, None, scope, node),
+        _ => seen(&found, &key, &shown_member(cell, &found), node).into(),
+    })
 }
 
 /// Returns the cells to read: a member may belong to a set or a sorted set.
@@ -332,6 +339,7 @@ fn resolve(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>)
     let takes = if how == "PICK" || how == "VALUE" { 1 } else { 0 };
     let cell = match arguments.len() - (3 + takes).min(arguments.len()) {
         0 => CellId::value(),
+        2 if arguments.is(3 + takes, "PATH") => return json::writes::resolve(arguments, keys, node),
         2 if arguments.is(3 + takes, "FIELD") => CellId::field(arguments.get(4 + takes)),
         _ => return Err(Reply::syntax_error().into()),
     };

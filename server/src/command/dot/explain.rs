@@ -6,6 +6,7 @@ use replica::{Answer, CellId, CellKind, Context, NodeId, Operation, OwnerReport,
 
 use crate::command::limits::check_name;
 use crate::command::requests::request;
+use crate::keyspace::document;
 use crate::keyspace::merge_report::dot_name;
 use crate::keyspace::stream::EntryId;
 use crate::node::Node;
@@ -75,12 +76,15 @@ fn owner(node: NodeId, report: Option<&OwnerReport>, known: &Context, view: &Vie
 
 /// Describes a cell. Member and field names are included verbatim, so that they can be used in commands.
 fn cell_name(id: &CellId) -> Vec<u8> {
+    let hex = || id.name.iter().map(|byte| format!("{byte:02x}")).collect::<String>();
     let text = match id.kind {
         CellKind::Member => return [b"member ", &id.name[..]].concat(),
         CellKind::Field => return [b"field ", &id.name[..], b" of the hash"].concat(),
         CellKind::Score => return [b"member ", &id.name[..], b" of the zset"].concat(),
         CellKind::Value => "value".to_owned(),
-        CellKind::Item => format!("element {}", id.name.iter().map(|byte| format!("{byte:02x}")).collect::<String>()),
+        CellKind::Item => format!("element {}", hex()),
+        CellKind::Document => "creation of the document".to_owned(),
+        CellKind::Note if document::is_part(&id.name) => format!("part {}", &hex()[2..]),
         CellKind::Deadline => "deadline".to_owned(),
         CellKind::Note => format!("note {}", id.name.escape_ascii()),
         CellKind::Entry => EntryId::from_name(&id.name).map_or_else(String::new, |id| format!("entry {id}")),

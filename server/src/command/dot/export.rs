@@ -11,10 +11,11 @@ use crdt::rules::Ttls;
 use replica::{ByteString, Capabilities, CellId, CellKind, Found, Keys, Operation, Position, Read, Start};
 
 use crate::command::data::keys::{Listed, Walk};
-use crate::command::limits::check_member;
+use crate::command::limits::{check_member, require_documents};
 use crate::command::requests::of_partition;
 use crate::command::requests::read_on_coordinator;
 use crate::command::spec::{Command, IN_TURN, NO_KEYS, ONE_KEY, READ, WRITE, on_connection, on_coordinator};
+use crate::keyspace::document;
 use crate::keyspace::stream::state::{self, Stream};
 use crate::keyspace::stream::{self, group};
 use crate::node::Node;
@@ -29,7 +30,7 @@ const PAGE_CELLS: usize = 1_000;
 const PAGE_BYTES: usize = 256 * 1024;
 
 /// The kinds of cells, in the order in which they are exported, with their names in these commands.
-const KINDS: [(CellKind, &str); 8] = [
+const KINDS: [(CellKind, &str); 9] = [
     (CellKind::Value, "string"),
     (CellKind::Member, "set"),
     (CellKind::Field, "hash"),
@@ -37,6 +38,7 @@ const KINDS: [(CellKind, &str); 8] = [
     (CellKind::Item, "list"),
     (CellKind::Entry, "stream"),
     (CellKind::Note, "groups"),
+    (CellKind::Document, "json"),
     (CellKind::Deadline, "ttls"),
 ];
 
@@ -86,7 +88,9 @@ pub(crate) fn kind_named(name: &[u8]) -> Option<CellKind> {
 
 fn kind_at(arguments: &Arguments<'_>, at: usize) -> Result<CellKind, Reply> {
     let unknown = || {
-        Reply::error("ERR the type must be one of string, set, hash, zset, list, stream, groups, ttls and field-ttl")
+        Reply::error(
+            "ERR the type must be one of string, set, hash, zset, list, stream, groups, json, ttls and field-ttl",
+        )
     };
     kind_named(arguments.get(at)).ok_or_else(unknown)
 }
@@ -114,14 +118,19 @@ fn export(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) 
     let key = arguments.get(1);
     let found = keys.read(key, &Read::Cells(vec![CellId::value()]))?;
     let (mut cells, mut bytes, mut is_full, mut failed) = (Vec::new(), 0, false, None);
-    let ttls = own_ttls(&found);
+    let (ttls, rank) = (own_ttls(&found), |kind| KINDS.iter().position(|(other, _)| *other == kind));
+    let is_due = found.counts.of(CellKind::Document) > 0;
+    let whole = is_due.then(|| node.document(key, keys)).transpose()?.map(|it| it.export());
     for (kind, kind_name) in KINDS {
         let start = match after {
             Some((last, name)) if last == kind => Start::After(name),
-            Some((last, _)) if last > kind => continue,
+            Some((last, _)) if rank(last) > rank(kind) => continue,
             _ => Start::First,
         };
         let mut add = |name: &[u8], cell: &replica::CellState| {
+            if kind == CellKind::Note && document::is_part(name) {
+                return ControlFlow::Continue(());
+            }
             let values: Vec<Vec<u8>> = match group::marks_in(name, cell).filter(|_| kind == CellKind::Note) {
                 Some(marks) => {
                     let late = marks.late(key, keys, &node.searches).map_err(|why| failed = Some(why));
@@ -135,6 +144,7 @@ fn export(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) 
                         ],
                     }
                 }
+                None if kind == CellKind::Document => whole.iter().cloned().collect(),
                 None if kind == CellKind::Deadline => ttls.clone().unwrap_or_default(),
                 None => reading::siblings(&cell.live).into_iter().rev().map(|it| it.value.into_owned()).collect(),
             };
@@ -150,7 +160,8 @@ fn export(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) 
             if is_full { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
         };
         match kind {
-            CellKind::Value | CellKind::Deadline if start != Start::First => {}
+            CellKind::Value | CellKind::Deadline | CellKind::Document if start != Start::First => {}
+            CellKind::Document if is_due => drop(add(b"", &replica::CellState::default())),
             CellKind::Deadline if ttls.is_none() => {}
             CellKind::Value | CellKind::Deadline => drop(found.of(kind).try_for_each(|(name, cell)| add(name, cell))),
             CellKind::Note if has_notes(key, keys)? => keys.walk_charged(key, kind, start, &mut add)?,
@@ -221,6 +232,14 @@ fn import(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) 
     }
     if kind == CellKind::Entry && name == state::NAME {
         node.require(Capabilities::STREAM_STATE, "keeps no state of streams")?;
+    }
+    if kind == CellKind::Document {
+        require_documents(node)?;
+        let mut document = node.document(key, keys)?;
+        document
+            .import(arguments.get(4), keys)
+            .map_err(|why| why.map_or_else(|| Reply::error(INVALID_CELL).into(), Refused::from))?;
+        return Ok(Reply::ok());
     }
     let mut values: Vec<ByteString> = arguments.skip(4).map(ByteString::from).collect();
     let is_valid = |value: &ByteString| match kind {

@@ -37,6 +37,7 @@ fn of_group(group: &str) -> Option<&'static str> {
         "transactions" => "transaction",
         "scripting" => "scripting",
         "dot" => "dot",
+        "json" => "json",
         _ => return None,
     })
 }

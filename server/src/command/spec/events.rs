@@ -169,6 +169,10 @@ pub(crate) fn mset<'k>(it: &Outcome<'_, 'k>) -> Notices<'k> {
     (1..it.arguments.len()).step_by(2).filter(|_| it.wrote).map(|at| ("set", it.arguments.get(at))).collect()
 }
 
+pub(crate) fn json_mset<'k>(it: &Outcome<'_, 'k>) -> Notices<'k> {
+    (1..it.arguments.len()).step_by(3).filter(|_| it.wrote).map(|at| ("json.set", it.arguments.get(at))).collect()
+}
+
 pub(crate) fn msetex<'k>(it: &Outcome<'_, 'k>) -> Notices<'k> {
     let keys = COUNTED_PAIRS.of(it.arguments).unwrap_or_default();
     let expires = it.has_word(2 + 2 * keys.len(), TTL_OPTIONS);
@@ -243,5 +247,10 @@ pub(crate) fn dot_resolve<'k>(it: &Outcome<'_, 'k>) -> Notices<'k> {
 }
 
 pub(crate) fn dot_set<'k>(it: &Outcome<'_, 'k>) -> Notices<'k> {
-    it.on_first([(it.wrote, if it.key_is(1, |key| key.after.kind == Some(CellKind::Field)) { "hset" } else { "set" })])
+    let event = match it.keys.first().and_then(|key| key.after.kind) {
+        Some(CellKind::Field) => "hset",
+        Some(CellKind::Document) => "json.set",
+        _ => "set",
+    };
+    it.on_first([(it.wrote, event)])
 }

@@ -444,6 +444,7 @@ async function contents(key, known) {
   const type = await command("TYPE", key);
   if (type === "none") return [element("p", { class: "quiet" }, "This key does not exist.")];
   const about = [await life(key, type), await types(key)].filter(Boolean);
+  if (type === "ReJSON-RL") return [...about, ...await jsonDocument(key)];
   if (type !== "string") {
     const read = { hash: ["HGETALL"], set: ["SMEMBERS"], list: ["LRANGE", 0, -1], zset: ["ZRANGE", 0, -1, "WITHSCORES"],
       stream: ["XREVRANGE", "+", "-", "COUNT", ROWS_SHOWN] }[type];
@@ -466,6 +467,19 @@ async function contents(key, known) {
     areMany ? "replace all siblings" : "write");
   const edit = isText ? [field, save] : [element("p", { class: "quiet" }, "The value is binary. Edit it with another client.")];
   return [...about, told, ...siblings, ...edit].filter(Boolean);
+}
+
+/** A document's value, and the places that have siblings, each with a button that keeps it. */
+async function jsonDocument(key) {
+  const { siblings } = await command("DOT.GET", key);
+  const places = [...new Set(siblings.map((sibling) => sibling.path))].slice(0, ROWS_SHOWN);
+  const choice = (path) => [element("p", { class: "warn" }, `${path} has siblings from concurrent writes.`),
+    ...siblings.filter((sibling) => sibling.path === path).slice(0, SIBLINGS_SHOWN).map(({ value }) =>
+      element("div", { class: "sibling" }, element("pre", {}, shown(value)), element("button", {
+        type: "button", onclick: () => change(key, () => command("DOT.RESOLVE", key, "VALUE", value, "PATH", path)),
+      }, "keep this one")))];
+  const text = await command("JSON.GET", key, "INDENT", "  ", "NEWLINE", "\n", "SPACE", " ");
+  return [...places.flatMap(choice), element("div", { class: "scrolls" }, element("pre", {}, shown(text)))];
 }
 
 /** Hashes, sets, sorted sets, lists and streams (the latest first) as tables. */

@@ -120,7 +120,7 @@ impl Worker {
                 self.node.tracking.note_all(batches.iter().flatten(), writer);
                 let has_batch: Vec<bool> = batches.iter().map(Option::is_some).collect();
                 for (at, batch) in batches.into_iter().enumerate().filter_map(|(at, batch)| Some((at, batch?))) {
-                    self.node.waiting_clients.wake(&batch);
+                    self.node.wake(&batch);
                     self.node.memory.note(crossing.workers[at], cores[at].usage());
                     match prepared.get_mut(at).and_then(Option::take) {
                         Some(prepared) => {

@@ -57,7 +57,7 @@ impl Worker {
             if let Some(prepared) = prepared
                 && let Action::Write(batch) = self.actions.remove(0)
             {
-                self.node.waiting_clients.wake(&batch);
+                self.node.wake(&batch);
                 self.node.tracking.note(&batch, writer);
                 disk.stage_prepared(batch.seq, prepared);
                 free_in_background(batch);

@@ -93,6 +93,7 @@ pub(in crate::tools) fn put_dump(key: &[u8], dump: &Dump, to: &mut dyn Sink, los
                 commands
             }
             Contents::Stream(cells) => stream(key, cells),
+            Contents::Json(text) => vec![words([&b"JSON.SET"[..], key, b"$", &text.0])],
         };
     let is_in_parts = commands.len() > 1 || commands.iter().flatten().map(Vec::len).sum::<usize>() > PART_BYTES;
     if is_in_parts {

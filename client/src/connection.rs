@@ -1,0 +1,226 @@
+//! The client's thread: connects to one node after the other, and carries the messages of all documents.
+
+use std::collections::HashMap;
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::time::Duration;
+
+use crdt::hub::{ProblemKind, SUBPROTOCOL, Status};
+use futures_util::{FutureExt as _, SinkExt as _, StreamExt as _};
+use tokio::net::TcpStream;
+use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep, sleep_until, timeout};
+use tokio_tungstenite::tungstenite::protocol::WebSocketConfig;
+use tokio_tungstenite::tungstenite::{ClientRequestBuilder, Error, Message};
+use tokio_tungstenite::{Connector, MaybeTlsStream, WebSocketStream, connect_async_tls_with_config};
+
+use crate::document::{Replica, State};
+use crate::{Options, Shared, lock};
+
+const CONNECT_TIME: Duration = Duration::from_secs(5);
+/// The silence after which a node counts as lost; it sends a heartbeat every ten seconds. The time doubles whenever it has
+/// passed, because a large message may take longer on a slow link.
+const SILENT_TIME: Duration = Duration::from_secs(25);
+/// The first and the longest pause before another try.
+const FIRST_PAUSE: Duration = Duration::from_millis(100);
+const LONGEST_PAUSE: Duration = Duration::from_secs(10);
+
+type Socket = WebSocketStream<MaybeTlsStream<TcpStream>>;
+type Failure = Box<dyn std::error::Error + Send + Sync>;
+
+/// Returns the pause after so many failures. It is random, so that the devices of a lost node do not return at once.
+fn pause(failures: usize) -> Duration {
+    (FIRST_PAUSE * (1 << failures.min(10))).min(LONGEST_PAUSE).mul_f64(0.5 + fastrand::f64() / 2.0)
+}
+
+/// Stays connected while that is wanted, and returns when the client is dropped.
+pub(crate) async fn run(shared: Arc<Shared>, options: Options, mut is_online: watch::Receiver<bool>) {
+    while is_online.has_changed().is_ok() && is_online.wait_for(|is_online| *is_online).await.is_ok() {
+        tokio::select! {
+            _ = stay_connected(&shared, &options) => {}
+            _ = is_online.changed() => {}
+        }
+    }
+}
+
+async fn stay_connected(shared: &Shared, options: &Options) {
+    let (mut failures, mut patience) = (0, SILENT_TIME);
+    for node in options.nodes.iter().cycle() {
+        let began = Instant::now();
+        let Err(why) = match connect(node, options).await {
+            Ok(socket) => carry(socket, shared, options.nodes.len() > 1, &mut patience).await,
+            Err(why) => Err(why),
+        };
+        *lock(&shared.error) = Some(format!("{node}: {why}"));
+        failures = if began.elapsed() > LONGEST_PAUSE { 0 } else { failures + 1 };
+        sleep(pause(failures / options.nodes.len())).await;
+    }
+}
+
+async fn connect(node: &str, options: &Options) -> Result<Socket, Failure> {
+    let mut request = ClientRequestBuilder::new(node.parse()?).with_sub_protocol(SUBPROTOCOL);
+    if let Some(fetch) = options.token.clone() {
+        let token = tokio::task::spawn_blocking(move || fetch()).await?.map_err(|why| format!("no token: {why}"))?;
+        request = request.with_sub_protocol(format!("bearer.{}", token.trim()));
+    }
+    let (config, tls) =
+        (WebSocketConfig::default().read_buffer_size(16 * 1024), options.tls.clone().map(Connector::Rustls));
+    match timeout(CONNECT_TIME, connect_async_tls_with_config(request, Some(config), true, tls)).await {
+        Ok(Ok((socket, _))) => Ok(socket),
+        Ok(Err(Error::Http(response))) => Err(format!(
+            "{} {}",
+            response.status(),
+            String::from_utf8_lossy(response.body().as_deref().unwrap_or_default())
+        )
+        .into()),
+        Ok(Err(why)) => Err(why.into()),
+        Err(_) => Err("the node does not answer".into()),
+    }
+}
+
+/// Carries messages until the connection fails.
+async fn carry(
+    socket: Socket,
+    shared: &Shared,
+    has_other_nodes: bool,
+    patience: &mut Duration,
+) -> Result<Infallible, Failure> {
+    let ((mut sink, mut source), (outbox, mut outgoing)) = (socket.split(), unbounded_channel());
+    let mut subscriptions =
+        Subscriptions { shared, outbox, by_handle: HashMap::new(), next: 0, retry_at: None, retries: 0 };
+    let write = async {
+        while let Some(message) = outgoing.recv().await {
+            // The reader reports the end, with the node's reason if there is one.
+            let _ = sink.send(Message::binary(message)).await;
+        }
+    };
+    let read = async {
+        let mut heard = Instant::now();
+        subscriptions.update()?;
+        loop {
+            tokio::select! {
+                first = source.next() => {
+                    heard = Instant::now();
+                    // One write to each document's disk stores all that has arrived.
+                    subscriptions.receive(std::iter::once(first).chain(std::iter::from_fn(|| source.next().now_or_never()).take(256)))?;
+                }
+                () = shared.wake.notified() => subscriptions.update()?,
+                () = sleep_until(subscriptions.retry_at.unwrap_or(heard)), if subscriptions.retry_at.is_some() => subscriptions.retry(has_other_nodes)?,
+                () = sleep_until(heard + *patience) => {
+                    *patience = (*patience * 2).min(8 * SILENT_TIME);
+                    return Err("the node is silent".into());
+                }
+            }
+        }
+    };
+    tokio::select! {
+        failed = read => failed,
+        () = write => unreachable!("the sender outlives this"),
+    }
+}
+
+/// The documents that are open on one connection. They go offline when it is dropped.
+struct Subscriptions<'s> {
+    shared: &'s Shared,
+    outbox: UnboundedSender<Vec<u8>>,
+    by_handle: HashMap<u16, Arc<Replica>>,
+    next: u16,
+    /// The time at which failed documents are opened again, and how often they have been.
+    retry_at: Option<Instant>,
+    retries: usize,
+}
+
+impl Subscriptions<'_> {
+    fn send(&self, handle: u16, message: &[u8]) {
+        // The receiver lives as long as this.
+        let _ = self.outbox.send([&handle.to_le_bytes(), message].concat());
+    }
+
+    fn poll(&mut self, state: &mut State) {
+        if let Some(handle) = state.handle {
+            state.device.poll().iter().for_each(|message| self.send(handle, message));
+        }
+        if matches!(state.device.status(), Status::Failed(_)) {
+            self.retry_at.get_or_insert_with(|| Instant::now() + pause(self.retries + 2));
+        }
+    }
+
+    /// Ends the subscriptions that `is_over` selects, and those of documents that were reset.
+    fn end(&mut self, is_over: impl Fn(&Replica, &State) -> bool) {
+        for (handle, replica) in std::mem::take(&mut self.by_handle) {
+            let close = replica.with(|state| {
+                let ends = state.handle != Some(handle) || is_over(&replica, state);
+                ends.then(|| (state.handle.take(), state.device.disconnect()).1)
+            });
+            match close {
+                Some(message) => self.send(handle, &message),
+                None => drop(self.by_handle.insert(handle, replica)),
+            }
+        }
+    }
+
+    /// Follows the client's open documents, and sends their edits.
+    fn update(&mut self) -> Result<(), Failure> {
+        let open = lock(&self.shared.open).clone();
+        self.end(|replica, _| !open.contains_key(&replica.key));
+        open.values().try_for_each(|replica| {
+            replica.with(|state| {
+                if state.handle.is_none() {
+                    self.next = self.next.checked_add(1).ok_or("the connection has used all its handles")?;
+                    self.by_handle.insert(*state.handle.insert(self.next), Arc::clone(replica));
+                    state.device.connect(replica.key.as_bytes());
+                }
+                self.poll(state);
+                Ok(())
+            })
+        })
+    }
+
+    fn receive(&mut self, arrived: impl Iterator<Item = Option<Result<Message, Error>>>) -> Result<(), Failure> {
+        let mut touched = HashMap::new();
+        for message in arrived {
+            let bytes = match message.ok_or("the connection was closed")?? {
+                Message::Binary(bytes) => bytes,
+                Message::Close(Some(frame)) => return Err(frame.reason.as_str().into()),
+                _ => continue,
+            };
+            *lock(&self.shared.error) = None;
+            let Some((handle, message)) = bytes.split_first_chunk() else { continue };
+            if let Some(replica) = self.by_handle.get(&u16::from_le_bytes(*handle)) {
+                touched
+                    .entry(*handle)
+                    .or_insert_with(|| (Arc::clone(replica), Vec::new()))
+                    .1
+                    .push(bytes.slice_ref(message));
+            }
+        }
+        for (replica, messages) in touched.into_values() {
+            replica.with(|state| {
+                messages.iter().for_each(|message| state.device.receive(message));
+                self.poll(state);
+            });
+        }
+        Ok(())
+    }
+
+    /// Opens the failed documents again, at another node if this one cannot serve them.
+    fn retry(&mut self, has_other_nodes: bool) -> Result<(), Failure> {
+        (self.retry_at, self.retries) = (None, self.retries + 1);
+        for replica in self.by_handle.values().filter(|_| has_other_nodes) {
+            if let Status::Failed(problem) = replica.with(|state| state.device.status())
+                && problem.kind == ProblemKind::Unavailable
+            {
+                return Err(problem.into());
+            }
+        }
+        self.end(|_, state| matches!(state.device.status(), Status::Failed(_)));
+        self.update()
+    }
+}
+
+impl Drop for Subscriptions<'_> {
+    fn drop(&mut self) {
+        self.end(|_, _| true);
+    }
+}

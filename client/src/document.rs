@@ -1,0 +1,181 @@
+//! [`Document`], the handle to the local copy of one key.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+use std::sync::mpsc::{Receiver, Sender, channel};
+use std::sync::{Arc, Condvar, Mutex, PoisonError};
+use std::time::{Duration, UNIX_EPOCH};
+use std::{fmt, io};
+
+use crdt::hub::{Device, DeviceError, Peer, Secret, Status};
+use crdt::prelude::EditError;
+use crdt::{ChangeEvent, Directory, Edit, Json, OpenError};
+use serde_json::Value;
+use tokio::sync::Notify;
+
+use crate::lock;
+
+/// Something that has happened to a document.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Event {
+    /// A place has changed, here or elsewhere.
+    Changed(ChangeEvent),
+    /// The sync state has changed.
+    Status(Status),
+    /// Another device has come, gone or changed its presence. These are all of them now.
+    Peers(BTreeMap<u64, Peer>),
+}
+
+pub(crate) struct State {
+    pub(crate) device: Device<Directory>,
+    /// The name of its subscription on the current connection.
+    pub(crate) handle: Option<u16>,
+    changes: Receiver<ChangeEvent>,
+    subscribers: Vec<Sender<Event>>,
+    status: Status,
+    peers: BTreeMap<u64, Peer>,
+}
+
+/// The local copy of a document.
+pub(crate) struct Replica {
+    pub(crate) key: String,
+    state: Mutex<State>,
+    status_changed: Condvar,
+    wake: Arc<Notify>,
+}
+
+fn random_secret() -> io::Result<Secret> {
+    let mut secret = Secret::default();
+    Ok(getrandom::fill(&mut secret).map(|()| secret)?)
+}
+
+impl Replica {
+    pub(crate) fn open(key: &str, directory: &Path, wake: Arc<Notify>) -> Result<Self, OpenError> {
+        let clock = || UNIX_EPOCH.elapsed().map_or(0, |time| time.as_millis() as u64);
+        let mut device = Device::open(Directory::open(directory)?, clock, random_secret)?;
+        let (changes, status) = (device.subscribe(), device.status());
+        let state = State { device, handle: None, changes, subscribers: Vec::new(), status, peers: BTreeMap::new() };
+        Ok(Self { key: key.to_owned(), state: Mutex::new(state), status_changed: Condvar::new(), wake })
+    }
+
+    /// Runs `work`, and sends the events that it causes.
+    pub(crate) fn with<T>(&self, work: impl FnOnce(&mut State) -> T) -> T {
+        let state = &mut *lock(&self.state);
+        let result = work(state);
+        let mut events: Vec<Event> = state.changes.try_iter().map(Event::Changed).collect();
+        if state.status != state.device.status() {
+            state.status = state.device.status();
+            events.push(Event::Status(state.status.clone()));
+            self.status_changed.notify_all();
+        }
+        if !state.device.peers().eq(state.peers.iter().map(|(id, peer)| (*id, peer))) {
+            state.peers = state.device.peers().map(|(id, peer)| (id, peer.clone())).collect();
+            events.push(Event::Peers(state.peers.clone()));
+        }
+        state.subscribers.retain(|subscriber| events.iter().all(|event| subscriber.send(event.clone()).is_ok()));
+        result
+    }
+}
+
+/// A JSON document on this device. Clones refer to the same one. A closure that is given to it must not call it.
+#[derive(Clone)]
+pub struct Document(pub(crate) Arc<Replica>);
+
+impl fmt::Debug for Document {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("Document").field(&self.0.key).finish()
+    }
+}
+
+impl Document {
+    fn change<T>(&self, work: impl FnOnce(&mut State) -> T) -> T {
+        let result = self.0.with(work);
+        self.0.wake.notify_one();
+        result
+    }
+
+    /// Returns a copy of the whole value.
+    #[must_use]
+    pub fn value(&self) -> Value {
+        self.read(Json::to_value)
+    }
+
+    /// Reads a part of the document, or its [conflicts](Json::conflicts), without a copy.
+    pub fn read<T>(&self, look: impl FnOnce(&Json) -> T) -> T {
+        look(&lock(&self.0.state).device)
+    }
+
+    /// Edits the document atomically, and returns once the edit is on this device's disk.
+    ///
+    /// # Errors
+    /// If `change` or the disk fails, or the document was deleted. Nothing is changed then.
+    pub fn edit<T>(&self, change: impl FnOnce(&mut Edit<'_, Json>) -> Result<T, EditError>) -> Result<T, DeviceError> {
+        self.change(|state| state.device.edit(change))
+    }
+
+    /// Reverts this device's latest edit, and returns whether there was one. Others' edits stay.
+    ///
+    /// # Errors
+    /// Those of [`Self::edit`].
+    pub fn undo(&self) -> Result<bool, DeviceError> {
+        self.change(|state| state.device.undo())
+    }
+
+    /// Reverts the latest undo, and returns whether there was one.
+    ///
+    /// # Errors
+    /// Those of [`Self::edit`].
+    pub fn redo(&self) -> Result<bool, DeviceError> {
+        self.change(|state| state.device.redo())
+    }
+
+    /// Discards the local copy with its unsynced edits, and gets whatever the key holds now. Call it after a deletion.
+    ///
+    /// # Errors
+    /// If the disk fails.
+    pub fn reset(&self) -> Result<(), DeviceError> {
+        self.change(|state| state.device.reset().map(|()| state.handle = None))
+    }
+
+    /// Shows the other devices a value for as long as this one is connected. It is not stored. `null` shows none.
+    ///
+    /// # Errors
+    /// If it is too large.
+    pub fn set_presence(&self, presence: &Value) -> Result<(), DeviceError> {
+        self.change(|state| state.device.set_presence(presence))
+    }
+
+    /// Returns the other devices that show a presence.
+    #[must_use]
+    pub fn peers(&self) -> BTreeMap<u64, Peer> {
+        lock(&self.0.state).peers.clone()
+    }
+
+    /// Returns the sync state.
+    #[must_use]
+    pub fn status(&self) -> Status {
+        lock(&self.0.state).status.clone()
+    }
+
+    /// Waits until the status is [`Status::Synced`].
+    ///
+    /// # Errors
+    /// The status after the timeout, or at once [`Status::Deleted`].
+    pub fn wait_synced(&self, timeout: Duration) -> Result<(), Status> {
+        let is_pending = |state: &mut State| !matches!(state.status, Status::Synced | Status::Deleted);
+        let waited = self.0.status_changed.wait_timeout_while(lock(&self.0.state), timeout, is_pending);
+        match &waited.unwrap_or_else(PoisonError::into_inner).0.status {
+            Status::Synced => Ok(()),
+            other => Err(other.clone()),
+        }
+    }
+
+    /// Returns a channel of all later events. Drop it to unsubscribe.
+    #[must_use]
+    pub fn subscribe(&self) -> Receiver<Event> {
+        let (sender, receiver) = channel();
+        lock(&self.0.state).subscribers.push(sender);
+        receiver
+    }
+}

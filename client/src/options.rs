@@ -1,0 +1,62 @@
+//! The nodes that a client connects to, and its credentials.
+
+use std::sync::Arc;
+use std::{fmt, io};
+
+use tokio_tungstenite::tungstenite::http::Uri;
+
+type Tokens = dyn Fn() -> Result<String, Box<dyn std::error::Error + Send + Sync>> + Send + Sync;
+
+/// The settings of a [`Client`](crate::Client).
+#[derive(Clone)]
+pub struct Options {
+    pub(crate) nodes: Vec<String>,
+    pub(crate) token: Option<Arc<Tokens>>,
+    pub(crate) tls: Option<Arc<rustls::ClientConfig>>,
+    pub(crate) is_online: bool,
+}
+
+impl fmt::Debug for Options {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Options").field("nodes", &self.nodes).finish_non_exhaustive()
+    }
+}
+
+impl Options {
+    /// Creates the options for these nodes, such as `ws://127.0.0.1:8001/sync`. They are tried in order.
+    pub fn new(nodes: impl IntoIterator<Item: Into<String>>) -> Self {
+        Self { nodes: nodes.into_iter().map(Into::into).collect(), token: None, tls: None, is_online: true }
+    }
+
+    /// Sets the source of tokens. It is called before each connection, and may block.
+    #[must_use]
+    pub fn token(
+        self,
+        fetch: impl Fn() -> Result<String, Box<dyn std::error::Error + Send + Sync>> + Send + Sync + 'static,
+    ) -> Self {
+        Self { token: Some(Arc::new(fetch)), ..self }
+    }
+
+    /// Sets the TLS configuration for `wss://`, in place of the system's certificate authorities.
+    #[must_use]
+    pub fn tls(self, config: Arc<rustls::ClientConfig>) -> Self {
+        Self { tls: Some(config), ..self }
+    }
+
+    /// Makes the client wait for [`set_online`](crate::Client::set_online) before it connects.
+    #[must_use]
+    pub fn offline(self) -> Self {
+        Self { is_online: false, ..self }
+    }
+
+    pub(crate) fn check(&self) -> io::Result<()> {
+        let is_valid =
+            |node: &&String| node.parse().is_ok_and(|uri: Uri| matches!(uri.scheme_str(), Some("ws" | "wss")));
+        let why = match self.nodes.iter().find(|node| !is_valid(node)) {
+            Some(node) => format!("{node:?} is not a URL such as ws://127.0.0.1:8001/sync"),
+            None if self.nodes.is_empty() => "the options name no node".to_owned(),
+            None => return Ok(()),
+        };
+        Err(io::Error::new(io::ErrorKind::InvalidInput, why))
+    }
+}

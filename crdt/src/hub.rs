@@ -1,0 +1,22 @@
+//! JSON documents that devices sync through a cluster. Nothing here does I/O.
+//!
+//! A [`Device`] is the replica of one document in an app. The crate `client` and the npm package connect it to a node over a
+//! WebSocket; another transport needs only to carry its messages whole and in order.
+//!
+//! The node keeps a [`Subscription`] for each open document. That turns the device's messages into *pulls* and *pushes*,
+//! [`Request`]s which the key's coordinator answers from its [`Hub`]. A hub trusts no device: it accepts new dots only from
+//! actors whose secrets the device has shown. FORMAT.md specifies the messages.
+
+mod device;
+#[cfg(any(unix, windows))]
+mod document;
+mod message;
+mod problem;
+mod subscription;
+
+pub use device::{Device, DeviceError, Peer, Status};
+#[cfg(any(unix, windows))]
+pub use document::{Author, Hub, Part};
+pub use message::{Lives, MAX_PRESENCE_BYTES, SUBPROTOCOL, Secret};
+pub use problem::{Problem, ProblemKind};
+pub use subscription::{Opening, Request, Subscription, Task};

@@ -1,0 +1,318 @@
+//! [`Hub`], a node's replica of a document, and the parts in which it is stored.
+//!
+//! ```text
+//! part = 00 change ..  |  01 version snapshot
+//! ```
+
+use causal::{ActorId, CausalContext, DecodeError, Reader, Reason};
+
+use crate::durable::minter;
+use crate::hub::message::{Change, Down, Lives, Up, Version, read_changes, read_lives, write_lives};
+use crate::hub::problem::{Problem, ProblemKind};
+use crate::hub::subscription::Request;
+use crate::kernel::twins::{Retired, held};
+use crate::sync::history::{Head, History, Step};
+use crate::{Delta, Digest, DotStore as _, Edit, Error, Json, Patch, Replica, State, SyncError};
+
+const CHANGES: u8 = 0;
+const SNAPSHOT: u8 = 1;
+
+/// The data that a write has added to a [`Hub`].
+#[derive(Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Part {
+    /// Nothing is new.
+    None,
+    /// Store these bytes beside the other parts.
+    Changes(Vec<u8>),
+    /// Store a [snapshot](Hub::snapshot).
+    Snapshot,
+}
+
+/// The actor as which a node edits one document, and its latest change. It must not be copied or stored.
+///
+/// A hub goes on as that actor only if it ends in exactly that change. So no dot repeats, whatever was lost or rolled back.
+#[derive(Debug, Default)]
+pub struct Author(Option<(ActorId, Head)>);
+
+/// A node's replica of a document: the join of its stored parts, and their latest changes. It never compacts, because it
+/// cannot know which devices are away.
+#[derive(Debug)]
+pub struct Hub {
+    replica: Replica<Json>,
+    history: History<ActorId>,
+}
+
+impl Default for Hub {
+    fn default() -> Self {
+        let replica = Replica::new(minter::<Json>(ActorId(0), &State::new()));
+        Self { replica, history: History::new(Version::default(), Vec::new()) }
+    }
+}
+
+impl Hub {
+    /// Returns the value.
+    #[must_use]
+    pub fn json(&self) -> &Json {
+        &self.replica
+    }
+
+    /// Returns the memory that the latest changes take.
+    #[must_use]
+    pub fn history_bytes(&self) -> usize {
+        self.history.bytes
+    }
+
+    /// Makes the hub the join of these parts, and merges only what it lacks. Returns for each part whether the hub now
+    /// includes it. It does not if a change in it waits for its predecessor.
+    ///
+    /// # Errors
+    /// [`DecodeError`] if a part is damaged.
+    pub fn load(&mut self, parts: &[&[u8]]) -> Result<Vec<bool>, DecodeError> {
+        let (mut changes, mut snapshots, mut stored) = (Vec::new(), Vec::new(), Version::default());
+        for (at, part) in parts.iter().enumerate() {
+            let from = &mut Reader::new(part);
+            match from.array()? {
+                [CHANGES] => changes.extend(read_changes(from)?.into_iter().map(|change| (change, at))),
+                [SNAPSHOT] => snapshots.push((Version::read(from)?, from.rest())),
+                [other] => return Err(from.refuse(Reason::UnknownVersion(other))),
+            }
+        }
+        // An actor's changes keep their order, and every node picks the same side of a fork.
+        changes.sort_by_cached_key(|(change, _)| {
+            let head = change.head();
+            (head.at_ms, change.actor, head.count, head.hash)
+        });
+        snapshots.iter().for_each(|(version, _)| stored.join(version));
+        for (change, _) in &changes {
+            if stored.of(&change.actor) == change.after {
+                stored.raise(&change.actor, change.head());
+            }
+        }
+        if !self.history.version.beyond(&stored).is_empty() || stored.agrees(&self.history.version).is_err() {
+            *self = Self::default();
+        }
+        for (version, snapshot) in snapshots {
+            if !version.beyond(&self.history.version).is_empty() {
+                self.join(version, State::from_snapshot(snapshot)?);
+            }
+        }
+        let mut includes = vec![true; parts.len()];
+        for (change, at) in changes {
+            let head = self.history.version.of(&change.actor);
+            includes[at] &= change.after.count <= head.count;
+            if change.after == head {
+                let delta = Delta::from_own_bytes(&change.delta)?;
+                // A device that has sent two nodes different edits under one dot loses one of them.
+                if self.replica.state_mut().check(&delta).is_ok() {
+                    self.take(Step::Change(change), &delta);
+                }
+            }
+        }
+        Ok(includes)
+    }
+
+    /// Merges a snapshot, without the actors of which the two sides hold different edits.
+    fn join(&mut self, mut version: Version, mut state: State<Json>) {
+        if self.replica.state().context().is_empty() {
+            let minter = minter(ActorId(0), &state);
+            self.replica =
+                Replica::recover(state, minter).unwrap_or_else(|_| unreachable!("the lease covers the state"));
+            self.history.record(Step::Jump(version));
+            return;
+        }
+        while let Err(twice) = self.replica.state_mut().check(&state.to_delta()) {
+            let others = without(state.context(), &[twice.0.actor]);
+            if others == *state.context() {
+                return;
+            }
+            (version, state) =
+                (version.only(|it| *it != twice.0.actor), State::from_parts(state.part(&others), others));
+        }
+        self.take(Step::Jump(version), &state.to_delta());
+    }
+
+    fn take(&mut self, step: Step<ActorId>, delta: &Delta<Json>) {
+        self.replica.take_checked(delta);
+        self.history.record(step);
+    }
+
+    /// Encodes everything as one part, which replaces those that the hub includes.
+    #[must_use]
+    pub fn snapshot(&self) -> Vec<u8> {
+        let mut part = vec![SNAPSHOT];
+        self.history.version.write(&mut part);
+        part.extend(self.replica.state().to_snapshot());
+        part
+    }
+
+    /// Joins parts that are [`Part::Changes`] into one.
+    pub fn fold<'p>(parts: impl IntoIterator<Item = &'p [u8]>) -> Vec<u8> {
+        [CHANGES].into_iter().chain(parts.into_iter().flat_map(|part| part.iter().skip(1).copied())).collect()
+    }
+
+    /// Encodes the document with its lives, for a backup.
+    #[must_use]
+    pub fn export(&self, lives: &Lives) -> Vec<u8> {
+        let mut out = Vec::new();
+        write_lives(lives, &mut out);
+        self.history.version.write(&mut out);
+        out.extend(self.replica.state().to_bytes());
+        out
+    }
+
+    /// Merges what [`Self::export`] has made, and returns its lives.
+    ///
+    /// # Errors
+    /// [`DecodeError`]. Nothing is changed then.
+    pub fn import(&mut self, bytes: &[u8]) -> Result<Lives, DecodeError> {
+        let from = &mut Reader::new(bytes);
+        let lives = read_lives(from)?;
+        self.join(Version::read(from)?, State::from_bytes(from.rest())?);
+        Ok(lives)
+    }
+
+    /// Edits the document as the node.
+    ///
+    /// # Errors
+    /// The error of `change`, or [`Error::Lease`] if there are no random numbers. Nothing is changed then.
+    pub fn edit(
+        &mut self,
+        author: &mut Author,
+        wall_ms: u64,
+        change: impl FnOnce(&mut Edit<'_, Json>) -> Result<(), Error<ActorId>>,
+    ) -> Result<Part, Error<ActorId>> {
+        let actor = match author.0 {
+            Some((actor, head)) if self.history.version.of(&actor) == head => actor,
+            _ => ActorId::random().map_err(|why| Error::Lease(why.to_string()))?,
+        };
+        self.replica.set_minter(minter(actor, self.replica.state()));
+        let (delta, ()) = self.replica.try_edit(wall_ms, change)?;
+        if delta.is_empty() {
+            return Ok(Part::None);
+        }
+        let (change, mut part) = (self.history.next(&actor, wall_ms, delta.to_bytes()), vec![CHANGES]);
+        change.write(&mut part);
+        author.0 = Some((actor, change.head()));
+        self.history.record(Step::Change(change));
+        Ok(Part::Changes(part))
+    }
+
+    /// Answers a pull. `limit_bytes` is the longest upload that the node accepts.
+    ///
+    /// # Errors
+    /// If the device holds other edits of some actor than the hub, or its digest is damaged.
+    pub fn pull(&self, request: &Request<'_>, lives: &Lives, limit_bytes: u64) -> Result<Vec<u8>, Problem> {
+        let (state, version) = (self.replica.state(), &self.history.version);
+        version.agrees(&request.version)?;
+        let theirs = Some(request.body).filter(|body| !body.is_empty()).map(Digest::from_bytes).transpose()?;
+        let patch = theirs.map(|digest| state.patch(&digest).to_bytes());
+        let news = match (&patch, self.history.missing(&request.version)) {
+            (Some(patch), _) => Some(Down::Patch(version.clone(), patch)),
+            (None, Some(all)) => (!all.is_empty()).then(|| Down::Changes(all.into_iter().cloned().collect())),
+            (None, None) => Some(Down::AskDigest),
+        };
+        let ours = request.wants_digest.then(|| state.digest().to_bytes());
+        let (opened, have) = (Down::Opened(limit_bytes, lives.clone()), Down::Have(version.clone()));
+        let all = [Some(opened), news, Some(have), ours.as_deref().map(Down::Digest)];
+        Ok(Down::answer(&all.into_iter().flatten().collect::<Vec<_>>()))
+    }
+
+    /// Merges the upload of a push. Returns what to store, and the answer once that is done. A repeated upload adds nothing.
+    ///
+    /// # Errors
+    /// If the upload is damaged, writes as another actor, or builds on what the hub lacks. The hub may then hold a first
+    /// part of it: [load](Self::load) the stored parts again.
+    pub fn push(&mut self, request: &Request<'_>) -> Result<(Part, Vec<u8>), Problem> {
+        let (mut uploaded, mut part) = (Version::default(), vec![CHANGES]);
+        let mut is_jump = false;
+        match Up::from_bytes(request.body)? {
+            Up::Create => {}
+            Up::Changes(changes) => {
+                for change in changes {
+                    uploaded.raise(&change.actor, change.head());
+                    self.accept(change, &request.actors, &mut part)?;
+                }
+            }
+            Up::Patch(version, patch) => {
+                uploaded = version.only(|actor| request.actors.contains(actor));
+                self.history.version.agrees(&uploaded)?;
+                is_jump = !uploaded.beyond(&self.history.version).is_empty();
+                if is_jump {
+                    let patch = Patch::read(patch)?;
+                    patch.verify(self.replica.state())?;
+                    self.check(&patch.delta, &request.actors)?;
+                    self.take(Step::Jump(uploaded.clone()), &patch.delta);
+                }
+            }
+            _ => return Err(ProblemKind::Invalid.because("a push must hold an upload")),
+        }
+        let part = match part.len() {
+            _ if is_jump => Part::Snapshot,
+            1 => Part::None,
+            _ => Part::Changes(part),
+        };
+        Ok((part, Down::answer(&[Down::Done(uploaded)])))
+    }
+
+    /// Merges a device's change and appends it to `part`, unless the hub has it.
+    fn accept(&mut self, change: Change, actors: &[ActorId], part: &mut Vec<u8>) -> Result<(), Problem> {
+        let (ours, head) = (self.history.version.of(&change.actor), change.head());
+        if !actors.contains(&change.actor) {
+            Err(ProblemKind::Forbidden.because("a device can upload only its own edits"))
+        } else if ours == change.after && head.count <= causal::MAX_COUNTER {
+            let delta = Some(Delta::from_bytes(&change.delta)?).filter(Delta::is_named);
+            let delta =
+                delta.ok_or_else(|| ProblemKind::Invalid.because("a change must name the places that it edits"))?;
+            self.check(&delta, actors)?;
+            change.write(part);
+            self.take(Step::Change(change), &delta);
+            Ok(())
+        } else if ours.count < change.after.count {
+            Err(ProblemKind::Missing.because("the node lacks an earlier edit of this device"))
+        } else if ours == head || ours.count > head.count {
+            Ok(())
+        } else {
+            Err(SyncError::ActorReused.into())
+        }
+    }
+
+    /// Checks that a delta writes only as these actors, builds only on what exists, and could come from an edit. Replicas
+    /// might merge any other differently.
+    fn check(&mut self, delta: &Delta<Json>, actors: &[ActorId]) -> Result<(), Problem> {
+        let state = self.replica.state();
+        if !without(&delta.context().minus(state.context()), actors).is_empty()
+            || !state.has_anchors_of(delta.touched())
+        {
+            return Err(
+                ProblemKind::Missing.because("the edit builds on edits of others that the cluster does not have")
+            );
+        }
+        if !without(&delta.touched().dots(), actors).is_empty() {
+            return Err(ProblemKind::Forbidden.because("a device cannot write as another actor"));
+        }
+        if !is_sound(self.replica.state_mut(), delta) {
+            return Err(
+                ProblemKind::Invalid.because("the delta has a dot at two places, or removes one that it does not name")
+            );
+        }
+        self.replica.state_mut().check(delta).map_err(|_| SyncError::ActorReused.into())
+    }
+}
+
+/// Returns whether a delta holds each dot once, and the state will hold none of the others in its context.
+fn is_sound(state: &mut State<Json>, delta: &Delta<Json>) -> bool {
+    let (inside, mut count) = (held(delta.touched()), 0_u64);
+    delta.touched().each_stray(&Json::default(), &mut |_, run| count = count.saturating_add(run.last - run.first + 1));
+    let others = delta.context().intersection(state.context()).minus(&inside).minus(&state.effect(delta)[1].dots());
+    if state.retired.first_unknown(&others).is_some() {
+        state.retired = Retired::of(&**state, state.context());
+    }
+    count == inside.len() && state.retired.first_unknown(&others).is_none()
+}
+
+fn without(context: &CausalContext<ActorId>, actors: &[ActorId]) -> CausalContext<ActorId> {
+    let mut others = CausalContext::new();
+    context.runs().filter(|(actor, _)| !actors.contains(actor)).for_each(|(actor, run)| others.insert_run(*actor, run));
+    others
+}

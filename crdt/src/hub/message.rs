@@ -1,0 +1,214 @@
+//! The messages between a device and a node, for one document.
+
+use std::collections::BTreeSet;
+
+use causal::{ActorId, DecodeError, Reader, Reason};
+use sha2::{Digest as _, Sha256};
+
+use crate::bytes::{put_counted, put_varint};
+use crate::hub::problem::{Problem, ProblemKind};
+use crate::sync::history;
+
+pub(super) type Change = history::Change<ActorId>;
+pub(super) type Version = history::Version<ActorId>;
+
+/// The name and version of the protocol, as a WebSocket subprotocol.
+pub const SUBPROTOCOL: &str = "dotted.v1";
+/// The limit on a device's presence, as JSON.
+pub const MAX_PRESENCE_BYTES: usize = 2_048;
+
+/// The names of the creations that a document stems from. There are several if nodes created it concurrently.
+pub type Lives = BTreeSet<Vec<u8>>;
+
+/// Random bytes that entitle a device to write as one actor.
+pub type Secret = [u8; 16];
+
+/// Returns the actor of a secret: the first bytes of its SHA-256.
+pub(super) fn actor_of(secret: &Secret) -> ActorId {
+    ActorId(Sha256::digest(secret)[..8].iter().fold(0, |number, byte| number << 8 | u64::from(*byte)))
+}
+
+pub(super) fn write_lives(lives: &Lives, out: &mut Vec<u8>) {
+    put_varint(lives.len() as u64, out);
+    lives.iter().for_each(|life| put_counted(life, out));
+}
+
+pub(super) fn read_lives(from: &mut Reader<'_>) -> Result<Lives, DecodeError> {
+    (0..from.varint()?).map(|_| Ok(from.counted()?.to_vec())).collect()
+}
+
+pub(super) fn read_changes(from: &mut Reader<'_>) -> Result<Vec<Change>, DecodeError> {
+    std::iter::from_fn(|| (!from.rest().is_empty()).then(|| Change::read(from))).collect()
+}
+
+fn rest<'m>(from: &mut Reader<'m>) -> Result<&'m [u8], DecodeError> {
+    from.take(from.rest().len())
+}
+
+/// Returns a decoded message, unless bytes follow it.
+fn whole<T>(message: T, from: &Reader<'_>) -> Result<T, DecodeError> {
+    if from.rest().is_empty() { Ok(message) } else { Err(from.refuse(Reason::NotCanonical)) }
+}
+
+/// A message from a device. It waits for the answer to an upload (`Create`, `Changes`, `Patch`) before the next.
+pub(super) enum Up<'m> {
+    Open(&'m [u8], Lives, Version),
+    Close,
+    Prove(Secret),
+    Create,
+    Changes(Vec<Change>),
+    /// The device's own entries of its version, and an encoded patch.
+    Patch(Version, &'m [u8]),
+    Digest(&'m [u8]),
+    AskDigest,
+    Presence(&'m [u8]),
+}
+
+impl<'m> Up<'m> {
+    pub(super) fn to_bytes(&self) -> Vec<u8> {
+        let mut out = Vec::new();
+        match self {
+            Self::Open(key, lives, version) => {
+                out.push(0);
+                put_counted(key, &mut out);
+                write_lives(lives, &mut out);
+                version.write(&mut out);
+            }
+            Self::Close => out.push(1),
+            Self::Prove(secret) => out.extend([&[2], &secret[..]].concat()),
+            Self::Create => out.push(3),
+            Self::Changes(changes) => {
+                out.push(4);
+                changes.iter().for_each(|change| change.write(&mut out));
+            }
+            Self::Patch(version, patch) => {
+                out.push(5);
+                version.write(&mut out);
+                out.extend(*patch);
+            }
+            Self::Digest(digest) => out.extend([&[6], *digest].concat()),
+            Self::AskDigest => out.push(7),
+            Self::Presence(state) => out.extend([&[8], *state].concat()),
+        }
+        out
+    }
+
+    pub(super) fn from_bytes(bytes: &'m [u8]) -> Result<Self, DecodeError> {
+        let from = &mut Reader::new(bytes);
+        let message = match from.array()? {
+            [0] => Self::Open(from.counted()?, read_lives(from)?, Version::read(from)?),
+            [1] => Self::Close,
+            [2] => Self::Prove(from.array()?),
+            [3] => Self::Create,
+            [4] => Self::Changes(read_changes(from)?),
+            [5] => Self::Patch(Version::read(from)?, rest(from)?),
+            [6] => Self::Digest(rest(from)?),
+            [7] => Self::AskDigest,
+            [8] => Self::Presence(rest(from)?),
+            _ => return Err(from.refuse(Reason::NotCanonical)),
+        };
+        whole(message, from)
+    }
+}
+
+/// A message from a node.
+pub(super) enum Down<'m> {
+    /// The limit on an upload, and the document's lives: none if it does not exist.
+    Opened(u64, Lives),
+    Changes(Vec<Change>),
+    /// The node's version, and a sealed patch.
+    Patch(Version, &'m [u8]),
+    /// The entries of the version that a quorum holds and that no other message has told.
+    Have(Version),
+    /// Like `Have`, and the answer to an upload.
+    Done(Version),
+    Problem(Problem),
+    AskDigest,
+    Digest(&'m [u8]),
+    Deleted,
+    /// Another device's id, user and presence. An empty presence says that it has left.
+    Presence(u64, &'m [u8], &'m [u8]),
+}
+
+impl<'m> Down<'m> {
+    pub(super) fn to_bytes(&self) -> Vec<u8> {
+        let mut out = Vec::new();
+        match self {
+            Self::Opened(limit_bytes, lives) => {
+                out.push(0);
+                put_varint(*limit_bytes, &mut out);
+                write_lives(lives, &mut out);
+            }
+            Self::Changes(changes) => {
+                out.push(1);
+                changes.iter().for_each(|change| change.write(&mut out));
+            }
+            Self::Patch(version, patch) => {
+                out.push(2);
+                version.write(&mut out);
+                out.extend(*patch);
+            }
+            Self::Have(version) | Self::Done(version) => {
+                out.push(3 + u8::from(matches!(self, Self::Done(_))));
+                version.write(&mut out);
+            }
+            Self::Problem(problem) => out.extend([&[5, problem.kind as u8], problem.message.as_bytes()].concat()),
+            Self::AskDigest => out.push(6),
+            Self::Digest(digest) => out.extend([&[7], *digest].concat()),
+            Self::Deleted => out.push(8),
+            Self::Presence(id, user, state) => {
+                out.extend([&[9], &id.to_le_bytes()[..]].concat());
+                put_counted(user, &mut out);
+                out.extend(*state);
+            }
+        }
+        out
+    }
+
+    pub(super) fn from_bytes(bytes: &'m [u8]) -> Result<Self, DecodeError> {
+        let from = &mut Reader::new(bytes);
+        let message = match from.array()? {
+            [0] => Self::Opened(from.varint()?, read_lives(from)?),
+            [1] => Self::Changes(read_changes(from)?),
+            [2] => Self::Patch(Version::read(from)?, rest(from)?),
+            [3] => Self::Have(Version::read(from)?),
+            [4] => Self::Done(Version::read(from)?),
+            [5] => {
+                let [code] = from.array()?;
+                Self::Problem(ProblemKind::of_code(code).because(String::from_utf8_lossy(rest(from)?)))
+            }
+            [6] => Self::AskDigest,
+            [7] => Self::Digest(rest(from)?),
+            [8] => Self::Deleted,
+            [9] => Self::Presence(u64::from_le_bytes(from.array()?), from.counted()?, rest(from)?),
+            _ => return Err(from.refuse(Reason::NotCanonical)),
+        };
+        whole(message, from)
+    }
+
+    /// Encodes messages as a coordinator's answer.
+    pub(super) fn answer(messages: &[Self]) -> Vec<u8> {
+        let mut out = Vec::new();
+        messages.iter().for_each(|message| put_counted(&message.to_bytes(), &mut out));
+        out
+    }
+
+    pub(super) fn in_answer(bytes: &'m [u8]) -> Result<Vec<Self>, DecodeError> {
+        let mut from = Reader::new(bytes);
+        std::iter::from_fn(|| (!from.rest().is_empty()).then(|| from.counted().and_then(Self::from_bytes))).collect()
+    }
+}
+
+impl Problem {
+    /// Encodes the message that tells a device of the problem.
+    #[must_use]
+    pub fn to_message(&self) -> Vec<u8> {
+        Down::Problem(self.clone()).to_bytes()
+    }
+
+    /// Encodes the problem as the answer to a [`Request`](super::Request).
+    #[must_use]
+    pub fn to_answer(&self) -> Vec<u8> {
+        Down::answer(&[Down::Problem(self.clone())])
+    }
+}

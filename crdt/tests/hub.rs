@@ -1,0 +1,254 @@
+//! A hub with devices, in memory: what it accepts, what that costs, and that no upload can harm it.
+
+#![allow(clippy::unwrap_used, reason = "a test may stop at what should not be")]
+
+use causal::{ActorBytes as _, Minter};
+use crdt::hub::{Author, Device, Hub, Lives, Opening, Part, ProblemKind, Request, Status, Subscription, Task};
+use crdt::prelude::*;
+use crdt::{Memory, Replica};
+use serde_json::json;
+
+/// A node with one document, which is stored as its parts.
+#[derive(Default)]
+struct Node {
+    hub: Hub,
+    parts: Vec<Vec<u8>>,
+}
+
+impl Node {
+    fn store(&mut self, part: Part) {
+        match part {
+            Part::Changes(part) => self.parts.push(part),
+            Part::Snapshot => self.parts = vec![self.hub.snapshot()],
+            _ => {}
+        }
+    }
+
+    fn load(&mut self) {
+        self.hub.load(&self.parts.iter().map(Vec::as_slice).collect::<Vec<_>>()).unwrap();
+    }
+
+    fn receive(&mut self, subscription: &mut Subscription, message: &[u8]) -> Vec<Vec<u8>> {
+        let mut answers = Vec::new();
+        match Opening::of(message) {
+            Ok(Some(Opening::Open(_, opened))) => *subscription = opened,
+            _ => match subscription.receive(message) {
+                Ok(Task::Push(push)) => {
+                    let answer = match self.hub.push(&Request::from_bytes(&push).unwrap()) {
+                        Ok((part, answer)) => (self.store(part), answer).1,
+                        Err(problem) => (self.load(), problem.to_answer()).1,
+                    };
+                    answers = subscription.answered(&answer);
+                }
+                Ok(_) => {}
+                Err(problem) => answers.push(problem.to_message()),
+            },
+        }
+        [answers, self.pull(subscription)].concat()
+    }
+
+    fn pull(&self, subscription: &mut Subscription) -> Vec<Vec<u8>> {
+        let answer =
+            self.hub.pull(&Request::from_bytes(&subscription.pull()).unwrap(), &Lives::from([vec![1]]), 1 << 22);
+        subscription.answered(&answer.unwrap_or_else(|problem| problem.to_answer()))
+    }
+
+    /// Connects a device, and returns all messages up and down until both are silent.
+    fn sync(&mut self, device: &mut Device<Memory>) -> (Subscription, [Vec<Vec<u8>>; 2]) {
+        device.connect(b"k");
+        let mut subscription = Subscription::default();
+        let messages = self.carry(device, &mut subscription);
+        (subscription, messages)
+    }
+
+    fn carry(&mut self, device: &mut Device<Memory>, subscription: &mut Subscription) -> [Vec<Vec<u8>>; 2] {
+        let [mut up, mut down] = [Vec::new(), Vec::new()];
+        loop {
+            let sent = device.poll();
+            if sent.is_empty() {
+                return [up, down];
+            }
+            for message in &sent {
+                down.extend(self.receive(subscription, message).into_iter().inspect(|it| device.receive(it)));
+            }
+            up.extend(sent);
+        }
+    }
+}
+
+fn device_in(storage: Memory, number: u8) -> Device<Memory> {
+    Device::open(storage, || 1_800_000_000_000, move || Ok([number; 16])).unwrap()
+}
+
+fn device(number: u8) -> Device<Memory> {
+    device_in(Memory::default(), number)
+}
+
+fn bytes(messages: &[Vec<u8>]) -> usize {
+    messages.iter().map(Vec::len).sum()
+}
+
+/// The actor of a device, from the first change that it uploads.
+fn actor_in(up: &[Vec<u8>]) -> ActorId {
+    ActorId::read(&mut causal::Reader::new(&up.iter().find(|it| it[0] == 4).unwrap()[1..])).unwrap()
+}
+
+/// An upload of an actor's first change.
+fn first_change(actor: ActorId, delta: &[u8]) -> Vec<u8> {
+    let mut upload = vec![4];
+    actor.write(&mut upload);
+    [upload, vec![0; 11], vec![u8::try_from(delta.len()).unwrap()], delta.to_vec()].concat()
+}
+
+#[test]
+fn a_device_writes_only_as_the_actors_that_it_has_proved() {
+    let (mut node, mut victim, mut other) = (Node::default(), device(1), device(2));
+    victim.edit(|doc| doc.key("a").set(1)).unwrap();
+    other.edit(|doc| doc.key("b").set(1)).unwrap();
+    let (victim, own) = (actor_in(&node.sync(&mut victim).1[0]), actor_in(&Node::default().sync(&mut other).1[0]));
+    let forged = |actor, edits| {
+        let mut replica = Replica::<Json>::new(Minter::once(actor));
+        (0..edits).map(|_| replica.edit(|doc| doc.set("forged")).unwrap().to_bytes()).last().unwrap()
+    };
+    let uploads = [
+        (first_change(ActorId(7), &forged(ActorId(7), 1)), ProblemKind::Forbidden),
+        (first_change(own, &forged(victim, 1)), ProblemKind::Forbidden),
+        (first_change(own, &forged(victim, 9)), ProblemKind::Missing),
+        (
+            [first_change(own, &forged(own, 1)), first_change(own, b"x")[1..].to_vec()].concat(),
+            ProblemKind::ActorReused,
+        ),
+        (first_change(own, b"no delta"), ProblemKind::Invalid),
+    ];
+    for (upload, kind) in uploads {
+        let mut subscription = node.sync(&mut device(3)).0;
+        node.receive(&mut subscription, &[&[2], &[2; 16][..]].concat());
+        assert_eq!(node.receive(&mut subscription, &upload)[0][..2], [5, kind as u8]);
+        assert_eq!(node.hub.json().to_value(), json!({"a": 1}));
+    }
+}
+
+#[test]
+fn a_keystroke_is_small_and_catching_up_costs_what_was_missed() {
+    let (mut node, mut writer, mut reader) = (Node::default(), device(1), device(2));
+    let words: String = (0..100_000_u32).map(|n| format!("{} ", n.wrapping_mul(2_654_435_761))).collect();
+    writer.edit(|doc| doc.key("note").set_text(&words)).unwrap();
+    let mut subscription = node.sync(&mut writer).0;
+    assert!(bytes(&node.sync(&mut reader).1[1]) > 100_000);
+    for at in 0..10 {
+        writer.edit(|doc| doc.key("note").text().insert(50_000 + at, "x")).unwrap();
+        // A handle and a WebSocket header add 8 bytes.
+        assert!(bytes(&node.carry(&mut writer, &mut subscription)[0]) + 8 <= 100);
+    }
+    assert!(node.sync(&mut reader).1.iter().all(|messages| bytes(messages) < 1_000));
+    // Without the history, a digest finds out what is missing.
+    writer.edit(|doc| doc.key("n").add(1)).unwrap();
+    node.sync(&mut writer);
+    node = Node { parts: vec![node.hub.snapshot()], ..Node::default() };
+    node.load();
+    assert!(node.sync(&mut reader).1.iter().all(|messages| bytes(messages) < 1_000));
+    assert_eq!((reader.status(), reader.to_value()), (Status::Synced, writer.to_value()));
+}
+
+#[test]
+fn a_node_whose_edit_was_rolled_back_goes_on_as_another_actor() {
+    let (mut node, mut author, mut witness) = (Node::default(), Author::default(), device(1));
+    let mut add = |node: &mut Node, amount| {
+        let part = node.hub.edit(&mut author, 1, |doc| doc.add(amount)).unwrap();
+        node.store(part);
+    };
+    add(&mut node, 1);
+    add(&mut node, 10);
+    node.sync(&mut witness);
+    let lost = node.parts.pop();
+    node.load();
+    add(&mut node, 100);
+    node.parts.extend(lost);
+    node.load();
+    node.sync(&mut witness);
+    assert_eq!([node.hub.json().to_value(), witness.to_value()], [111, 111]);
+}
+
+#[test]
+fn two_nodes_that_were_sent_different_edits_under_one_dot_agree_and_keep_the_edits_of_others() {
+    let sides = [(); 2].map(|()| Node::default()).into_iter().zip([2, 3]).map(|(mut node, number)| {
+        for (mut device, key) in [(device(1), "twin"), (device(number), "own")] {
+            device.edit(|doc| doc.key(format!("{key}{number}")).set(true)).unwrap();
+            node.sync(&mut device);
+        }
+        node
+    });
+    let sides: Vec<Node> = sides.collect();
+    let changes = sides.iter().flat_map(|node| node.parts.clone()).collect();
+    for parts in [changes, sides.iter().map(|node| node.hub.snapshot()).collect()] {
+        let mut merged = Node { parts, ..Node::default() };
+        merged.load();
+        let value = merged.hub.json().to_value();
+        assert!(value["own2"] == true && value["own3"] == true && value.as_object().unwrap().len() == 3, "{value}");
+    }
+}
+
+#[test]
+fn fractions_add_up_survive_a_restart_and_can_be_undone() {
+    let (mut node, storage) = (Node::default(), Memory::default());
+    let (mut one, mut other) = (device_in(storage.clone(), 1), device(2));
+    one.edit(|doc| doc.set(json!({"n": 1, "tiny": 0}))).unwrap();
+    for device in [&mut one, &mut other] {
+        node.sync(device);
+    }
+    one.edit(|doc| doc.key("n").add_float(0.25).and(doc.key("tiny").add_float(1e-30))).unwrap();
+    other.edit(|doc| doc.key("n").add_float(0.5)).unwrap();
+    node.sync(&mut other);
+    node.sync(&mut one);
+    assert_eq!(device_in(storage, 3).to_value(), json!({"n": 1.75, "tiny": 1e-30}));
+    assert!(one.undo().unwrap());
+    assert_eq!(one.to_value(), json!({"n": 1.5, "tiny": 0}));
+}
+
+/// Whatever a hub accepts, it can store and load, and other devices can merge.
+#[test]
+fn mutated_bytes_are_refused_or_merged_by_all() {
+    let seeds = std::env::var("DOTTED_SEEDS").map_or(1_000, |seeds| seeds.parse().unwrap());
+    let mut accepted = 0;
+    for seed in 0..seeds {
+        let (mut random, mut node, mut honest, mut hostile) =
+            (fastrand::Rng::with_seed(seed), Node::default(), device(1), device(2));
+        honest
+            .edit(|doc| doc.set(json!({"list": [1, [2], {"k": 3}], "n": 1})).and(doc.key("text").set_text("abc")))
+            .unwrap();
+        node.sync(&mut honest);
+        let (parts, mut subscription) = (node.parts.clone(), node.sync(&mut hostile).0);
+        let edit = |device: &mut Device<Memory>, kind| {
+            let _ = device.edit(|doc| match kind {
+                0 => doc.key("text").text().splice(Unit::Char, 1..2, "xy"),
+                1 => doc.key("list").array().move_to(0, 2),
+                2 => doc.key("list").array().insert(1)?.set(json!([true])),
+                3 => doc.key("list").array().remove(1),
+                4 => doc.key("n").add_float(0.5).and(doc.key("n").set(2)),
+                _ => doc.key("text").set(json!({})),
+            });
+        };
+        edit(&mut hostile, random.u8(..6));
+        for mut message in hostile.poll() {
+            for _ in 0..if message[0] == 4 { random.usize(1..3) } else { 0 } {
+                let at = random.usize(1..message.len());
+                message[at] =
+                    [random.u8(..), random.u8(..8), message[at] ^ 1, message[at].wrapping_add(2)][random.usize(..4)];
+            }
+            node.receive(&mut subscription, &message);
+        }
+        accepted += u64::from(node.parts != parts);
+        edit(&mut honest, random.u8(..6));
+        node.sync(&mut honest);
+        let (value, exported) = (node.hub.json().to_value(), node.hub.export(&Lives::new()));
+        assert_eq!((honest.status(), &honest.to_value()), (Status::Synced, &value), "seed {seed}");
+        Hub::default().import(&exported).unwrap_or_else(|why| panic!("seed {seed}: {why}"));
+        for parts in [node.parts.clone(), vec![node.hub.snapshot()]] {
+            let (mut loaded, mut fresh) = (Node { parts, ..Node::default() }, device(3));
+            loaded.load();
+            loaded.sync(&mut fresh);
+            assert_eq!((fresh.status(), &fresh.to_value()), (Status::Synced, &value), "seed {seed}");
+        }
+    }
+    assert!((seeds / 20..seeds / 2).contains(&accepted), "{accepted}");
+}

@@ -1,0 +1,138 @@
+/** The WebSocket to one node after the other, which carries the messages of all documents. */
+
+import { concat } from "./engine.js";
+
+const SUBPROTOCOL = "dotted.v1";
+const CONNECT_MS = 5_000;
+/** A node sends a heartbeat every ten seconds. The time doubles whenever it has passed: a large message may take longer. */
+const SILENT_MS = 25_000;
+const LONGEST_PAUSE_MS = 10_000;
+
+/** Returns the pause after so many failures. It is random, so that the devices of a lost node do not return at once. */
+export function pauseMs(failures: number): number {
+  return Math.min(100 * 2 ** failures, LONGEST_PAUSE_MS) * (0.5 + Math.random() / 2);
+}
+
+/** The settings of a connection. */
+export interface ConnectionOptions {
+  /** The nodes, such as `ws://127.0.0.1:8001/sync`. They are tried in order. */
+  nodes: readonly string[];
+  /** A token, or a function that is asked for one before each connection. */
+  token?: string | (() => string | Promise<string>);
+  /** The WebSocket class, if it is not the platform's. */
+  WebSocket?: new (url: string, protocols: string[]) => WebSocket;
+}
+
+/** One subscription of one document. */
+export interface Channel {
+  send(message: Uint8Array): void;
+  /** Sends a last message, and receives no more. */
+  close(message: Uint8Array): void;
+}
+
+export class Connection {
+  #socket?: WebSocket;
+  #receivers = new Map<number, (message: Uint8Array) => void>();
+  #handles = 0;
+  #timer?: ReturnType<typeof setTimeout>;
+  /** It grows with each try, so that the events of an earlier one are ignored. */
+  #attempt = 0;
+  #node = 0;
+  #failures = 0;
+  #patienceMs = SILENT_MS;
+  #beganMs = 0;
+  #isWanted = false;
+  /** The URL of the node, while connected. */
+  node?: string;
+
+  /** `onChange` is called when the connection opens, and when it fails or ends. */
+  constructor(
+    private readonly options: ConnectionOptions,
+    private readonly onChange: (error?: Error) => void,
+  ) {
+    const other = options.nodes.find((node) => !/^wss?:\/\/./.test(node));
+    if (other !== undefined) throw new TypeError(`${JSON.stringify(other)} is not a URL such as ws://127.0.0.1:8001/sync`);
+    if (options.nodes.length === 0) throw new TypeError("the options name no node");
+  }
+
+  setOnline(isWanted: boolean): void {
+    if (isWanted === this.#isWanted) return;
+    [this.#isWanted, this.#failures] = [isWanted, 0];
+    if (isWanted) void this.#connect();
+    else this.#end();
+  }
+
+  /** Opens a channel, if connected. */
+  open(receive: (message: Uint8Array) => void): Channel | undefined {
+    if (this.#handles === 0xffff) this.#fail("the connection has used all its handles");
+    const [socket, receivers] = [this.#socket, this.#receivers];
+    if (!socket || this.node === undefined) return undefined;
+    const handle = ++this.#handles;
+    const send = (message: Uint8Array): void => {
+      if (socket === this.#socket) socket.send(concat([Uint8Array.of(handle & 0xff, handle >> 8), message]));
+    };
+    receivers.set(handle, receive);
+    return { send, close: (message) => void (receivers.delete(handle) && send(message)) };
+  }
+
+  /** Goes on to the next node, and returns whether there is one. */
+  failOver(why: string): boolean {
+    if (this.options.nodes.length > 1 && this.node !== undefined) this.#fail(why);
+    return this.options.nodes.length > 1;
+  }
+
+  #after(ms: number, then: () => void): void {
+    clearTimeout(this.#timer);
+    this.#timer = setTimeout(then, ms);
+  }
+
+  async #connect(): Promise<void> {
+    const [attempt, url] = [++this.#attempt, this.options.nodes[this.#node]!];
+    const ifCurrent = <Event>(handle: (event: Event) => void) => (event: Event) => void (attempt === this.#attempt && handle(event));
+    this.#beganMs = Date.now();
+    try {
+      const token = typeof this.options.token === "function" ? await this.options.token() : this.options.token;
+      if (attempt !== this.#attempt) return;
+      this.#socket = new (this.options.WebSocket ?? WebSocket)(url, token ? [SUBPROTOCOL, `bearer.${token.trim()}`] : [SUBPROTOCOL]);
+    } catch (error) {
+      return ifCurrent(() => this.#fail(String(error)))(null);
+    }
+    this.#after(CONNECT_MS, () => this.#fail("the node does not answer"));
+    this.#socket.binaryType = "arraybuffer";
+    this.#socket.onerror = ifCurrent((event) => this.#fail((event as Partial<ErrorEvent>).message ?? "the connection has failed"));
+    this.#socket.onclose = ifCurrent((event) => this.#fail(event.reason || "the connection was closed"));
+    this.#socket.onopen = ifCurrent(() => {
+      this.node = url;
+      this.#heard();
+      this.onChange();
+    });
+    this.#socket.onmessage = ifCurrent((event) => {
+      const bytes = new Uint8Array(event.data as ArrayBuffer);
+      this.#heard();
+      if (bytes.length > 2) this.#receivers.get(bytes[0]! | (bytes[1]! << 8))?.(bytes.subarray(2));
+    });
+  }
+
+  #heard(): void {
+    this.#after(this.#patienceMs, () => {
+      this.#patienceMs = Math.min(2 * this.#patienceMs, 8 * SILENT_MS);
+      this.#fail("the node is silent");
+    });
+  }
+
+  #end(error?: Error): void {
+    this.#attempt += 1;
+    clearTimeout(this.#timer);
+    this.#socket?.close();
+    [this.#socket, this.node, this.#receivers, this.#handles] = [undefined, undefined, new Map(), 0];
+    if (error) this.#after(pauseMs(Math.floor(this.#failures / this.options.nodes.length)), () => void this.#connect());
+    this.onChange(error);
+  }
+
+  #fail(why: string): void {
+    const error = new Error(`${this.options.nodes[this.#node]}: ${why}`);
+    this.#node = (this.#node + 1) % this.options.nodes.length;
+    this.#failures = Date.now() - this.#beganMs > LONGEST_PAUSE_MS ? 0 : this.#failures + 1;
+    this.#end(error);
+  }
+}

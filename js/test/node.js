@@ -1,0 +1,136 @@
+// The package in Node, against the node at DOTTED_SYNC.
+
+import assert from "node:assert/strict";
+import { execFileSync } from "node:child_process";
+import { cpSync, mkdtempSync, rmSync } from "node:fs";
+import { tmpdir } from "node:os";
+import { join } from "node:path";
+import { after, test } from "node:test";
+import { setTimeout } from "node:timers/promises";
+
+import { Client, DvvSet, inDirectory, inMemory } from "dotted-client";
+
+const url = process.env.DOTTED_SYNC;
+const root = mkdtempSync(join(tmpdir(), "dotted-"));
+const clients = [];
+after(async () => {
+  await Promise.all(clients.map((client) => client.close()));
+  rmSync(root, { recursive: true });
+});
+
+async function open(key, options = {}) {
+  const client = await Client.open({ nodes: [url], storage: inMemory(), ...options });
+  clients.push(client);
+  return [await client.document(key), client];
+}
+
+async function command(...words) {
+  const request = { method: "POST", headers: { "content-type": "application/json" }, body: JSON.stringify(words) };
+  return (await (await fetch(url.replace("ws", "http").replace("sync", "command"), request)).json()).reply;
+}
+
+async function until(holds) {
+  for (let tries = 0; !holds(); tries += 1) {
+    assert.ok(tries < 3000, String(holds));
+    await setTimeout(10);
+  }
+}
+
+test("edits, events and presence reach another device, past a node that is down", async () => {
+  const [[ann], [bob]] = [await open("a"), await open("a", { nodes: [url.replace("/sync", "/none"), url] })];
+  await ann.edit((draft) => {
+    draft.set([], { list: [1, 2], n: 0.1 });
+    draft.setText(["note"], "a 🦀 walks");
+  });
+  await until(() => bob.get(["n"]) === 0.1);
+  const changes = [];
+  bob.on("change", (some) => changes.push(...some));
+  await ann.edit((draft) => draft.splice(["note"], 5, 5, "runs"));
+  await until(() => bob.get(["note"]) === "a 🦀 runs");
+  const replay = (text, { index, removed, inserted }) => text.slice(0, index) + inserted + text.slice(index + removed.length);
+  assert.equal(changes.reduce(replay, "a 🦀 walks"), "a 🦀 runs");
+  await bob.edit((draft) => {
+    draft.move(["list"], 0, 1);
+    draft.insert(["list"], 0, null);
+    draft.push(["list"], {});
+    draft.remove(["list", 1]);
+    draft.add(["n"], 2);
+  });
+  await bob.synced();
+  assert.equal(await command("JSON.GET", "a"), '{"list":[null,1,{}],"n":2.1,"note":"a 🦀 runs"}');
+  assert.ok(await bob.undo());
+  assert.deepEqual(bob.get(["list"]), [1, 2]);
+  await ann.setPresence({ cursor: 3 });
+  await until(() => bob.peers[0]?.state.cursor === 3);
+  await ann.close();
+  await until(() => bob.peers.length === 0);
+});
+
+test("a bad edit changes nothing", async () => {
+  const [document] = await open("b", { online: false });
+  const steps = [["set", ["x"], NaN], ["set", ["x"]], ["set", "x", 1], ["insert", ["l"], 3, 1], ["remove", ["l", -1]], ["add", ["n"], "1"]];
+  for (const [name, ...given] of steps) {
+    await assert.rejects(document.edit((draft) => (draft.set(["first"], 1), draft[name](...given))));
+  }
+  await assert.rejects(document.edit(async () => {}), /async/);
+  assert.equal(document.value, null);
+  await assert.rejects(document.synced(AbortSignal.timeout(10)), /offline/);
+});
+
+test("an edit that cannot be stored is rejected and never sent", async () => {
+  const [storage, disk] = [inMemory(), { isFull: false }];
+  const failing = async (key) => {
+    const log = await storage.open(key);
+    return { ...log, write: (...given) => (disk.isFull ? Promise.reject(new Error("disk full")) : log.write(...given)) };
+  };
+  const [document] = await open("c", { storage: { open: failing } });
+  await document.edit((draft) => draft.add([], 1));
+  await document.synced();
+  disk.isFull = true;
+  await assert.rejects(document.edit((draft) => draft.add([], 10)), /disk full/);
+  disk.isFull = false;
+  await document.edit((draft) => draft.add([], 100));
+  await document.synced();
+  assert.deepEqual([document.value, await command("JSON.GET", "c")], [101, "101"]);
+});
+
+test("files survive a kill, are locked, and a copy of them merges with the original", async () => {
+  const [original, copy] = [join(root, "original"), join(root, "copy")];
+  const program = `import { Client, inDirectory } from "dotted-client";
+    const client = await Client.open({ nodes: ["${url}"], storage: inDirectory(${JSON.stringify(original)}), online: false });
+    await (await client.document("d")).edit((draft) => draft.add(["n"], 1));`;
+  const run = (more) => execFileSync(process.execPath, ["--input-type=module", "-e", program + more], { stdio: "pipe" });
+  assert.throws(() => run("process.kill(process.pid, 'SIGKILL')"));
+  run("");
+  cpSync(original, copy, { recursive: true });
+  const both = await Promise.all([original, copy].map((path) => open("d", { storage: inDirectory(path), online: false })));
+  assert.throws(() => run(""), /is in use by process/);
+  for (const [index, [document, client]] of both.entries()) {
+    await document.edit((draft) => (draft.add(["n"], 10), draft.set(["who"], index)));
+    client.setOnline(true);
+    assert.deepEqual(await client.keys(), ["d"]);
+  }
+  await until(() => both.every(([document]) => document.get(["n"]) === 22));
+  assert.deepEqual([both[0][0].conflicts(), both[0][0].siblings(["who"]).sort()], [[["who"]], [0, 1]]);
+});
+
+test("a deleted document refuses edits until it is reset", async () => {
+  const [document] = await open("e");
+  await document.edit((draft) => draft.set([], [1]));
+  await document.synced();
+  await command("DEL", "e");
+  await until(() => document.status.state === "deleted");
+  await assert.rejects(document.edit((draft) => draft.push([], 2)), /deleted/);
+  await document.reset();
+  await document.edit((draft) => draft.push([], 3));
+  await document.synced();
+  assert.equal(await command("JSON.GET", "e"), "[3]");
+});
+
+test("a DVV set keeps concurrent values and drops those that a write has seen", () => {
+  const first = DvvSet.from().update("a", "v1");
+  const merged = first.update("a", { v: 2 }, first.context).sync(first.update("b", "v3", first.context));
+  assert.deepEqual(DvvSet.from(merged.bytes).values, [{ v: 2 }, "v3"]);
+  assert.deepEqual(merged.update("a", "v4", merged.context).sync(merged).values, ["v4"]);
+  assert.throws(() => DvvSet.from(Uint8Array.of(1, 2, 3)));
+});

@@ -1,0 +1,135 @@
+//! Documents and devices: the cost of an edit by the size of its document, bytes on the wire, and idle devices.
+
+use std::net::TcpStream;
+use std::path::Path;
+use std::time::{Duration, Instant};
+
+use crdt::Memory;
+use crdt::hub::{Device, SUBPROTOCOL, Status};
+use serde_json::{Value, json};
+use tokio_tungstenite::tungstenite::protocol::WebSocketConfig;
+use tokio_tungstenite::tungstenite::{self, ClientRequestBuilder, Message, WebSocket};
+
+use crate::servers::{Client, dotted, resident_mb, words};
+use crate::{Chosen, verdict};
+
+const EDITS: u32 = 50_000;
+const EDIT_RATIO: f64 = 3.0;
+const KEYSTROKE_BYTES: usize = 100;
+const IDLE_DEVICES: usize = 5_000;
+const IDLE_KB: f64 = 50.0;
+
+/// A device on a WebSocket, and the bytes of its frames in both directions.
+struct Connected {
+    device: Device<Memory>,
+    socket: WebSocket<TcpStream>,
+    bytes: [usize; 2],
+}
+
+impl Connected {
+    fn new(address: &str, key: &str) -> Self {
+        let request = ClientRequestBuilder::new(format!("ws://{address}/sync").parse().expect("a URL"))
+            .with_sub_protocol(SUBPROTOCOL);
+        let (stream, config) = (
+            TcpStream::connect(address).expect("the node listens"),
+            WebSocketConfig::default().read_buffer_size(4_096),
+        );
+        stream.set_nodelay(true).expect("a socket");
+        let (socket, _) = tungstenite::client::client_with_config(request, stream, Some(config)).expect("a handshake");
+        let secret = || Ok(fastrand::u128(..).to_le_bytes());
+        let mut device = Device::open(Memory::default(), server::node::wall_ms, secret).expect("empty storage");
+        device.connect(key.as_bytes());
+        let mut connected = Self { device, socket, bytes: [0; 2] };
+        connected.until(|_| true);
+        connected
+    }
+
+    /// Carries messages until the device is synced and its value is as wanted. Returns their bytes.
+    fn until(&mut self, is_wanted: impl Fn(&crdt::Json) -> bool) -> [usize; 2] {
+        loop {
+            for message in self.device.poll() {
+                self.bytes[0] += 8 + message.len();
+                self.socket.send(Message::binary([&[1, 0], &message[..]].concat())).expect("the node reads");
+            }
+            if self.device.status() == Status::Synced && is_wanted(&self.device) {
+                return std::mem::take(&mut self.bytes);
+            }
+            if let Some(message) = self.socket.read().expect("the node answers").into_data().get(2..) {
+                self.bytes[1] += 4 + message.len();
+                self.device.receive(message);
+            }
+        }
+    }
+}
+
+/// Returns an object of records that has about this size as JSON.
+fn records(bytes: usize) -> String {
+    let record = |n: usize| {
+        (
+            format!("item{n}"),
+            json!({"name": format!("{:032x}", fastrand::u128(..)), "price": n, "tags": ["a", "b"], "done": false}),
+        )
+    };
+    (0..bytes / 100).map(record).collect::<Value>().to_string()
+}
+
+pub(crate) fn run(chosen: &Chosen, directory: &Path) {
+    if !chosen.has("documents") {
+        return;
+    }
+    let (node, port, _) = dotted(directory, &["--durability", "interval", "--http", "127.0.0.1:0"]);
+    let mut redis = Client::new(port);
+    let info = redis.text(&words("INFO")).concat();
+    let address = info.lines().find_map(|line| line.strip_prefix("http_address:")).expect("INFO has it").trim();
+
+    let before = resident_mb(node.0.id());
+    let idle: Vec<Connected> = (0..IDLE_DEVICES)
+        .map(|n| {
+            redis.call(&["JSON.SET".to_owned(), format!("idle:{n}"), "$".to_owned(), records(200)]);
+            Connected::new(address, &format!("idle:{n}"))
+        })
+        .collect();
+    std::thread::sleep(Duration::from_secs(2));
+    let each_kb = (resident_mb(node.0.id()) - before) * 1_000.0 / IDLE_DEVICES as f64;
+    println!("documents-idle-device\t{each_kb:.1} KB\ttarget {IDLE_KB} KB\t{}", verdict(each_kb <= IDLE_KB));
+    drop(idle);
+
+    let [small, large] = [1_000, 1_000_000].map(|bytes| {
+        let (key, before) = (format!("doc:{bytes}"), resident_mb(node.0.id()));
+        redis.call(&["JSON.SET".to_owned(), key.clone(), "$".to_owned(), records(bytes)]);
+        let stored = redis.text(&words(&format!("MEMORY USAGE {key}"))).concat();
+        println!(
+            "documents-size-{bytes}\t{} bytes stored, {:.0} MB resident",
+            stored.trim_start_matches(':'),
+            resident_mb(node.0.id()) - before
+        );
+        let began = Instant::now();
+        (0..EDITS)
+            .for_each(|n| redis.say(&format!("JSON.SET {key} $.item{}.price {n}", fastrand::usize(..bytes / 100))));
+        began.elapsed() / EDITS
+    });
+    let ratio = large.as_secs_f64() / small.as_secs_f64();
+    println!("documents-edit-1MB-to-1KB\t{large:.1?}\t{small:.1?}\t{ratio:.2} {}", verdict(ratio <= EDIT_RATIO));
+
+    let [mut writer, mut reader] = [(); 2].map(|()| Connected::new(address, "doc:1000000"));
+    let mut type_one = |at: usize| {
+        writer.device.edit(|doc| doc.key("note").text().insert(at, "x")).expect("an edit");
+        writer.until(|_| true)
+    };
+    let has_typed = |count: usize| {
+        move |doc: &crdt::Json| doc.key("note").and_then(crdt::Json::text).is_some_and(|it| it.len() == count)
+    };
+    (0..200).for_each(|at| _ = type_one(at));
+    reader.until(has_typed(200));
+    let (up, down) = (type_one(200)[0], reader.until(has_typed(201))[1]);
+    println!(
+        "documents-keystroke\t{up} bytes up, {down} down\ttarget {KEYSTROKE_BYTES}\t{}",
+        verdict(up.max(down) <= KEYSTROKE_BYTES)
+    );
+    let mut away = reader.device;
+    (201..301).for_each(|at| _ = type_one(at));
+    away.connect(b"doc:1000000");
+    let mut back = Connected::new(address, "none");
+    back.device = away;
+    println!("documents-catch-up-100-keystrokes\t{} bytes", back.until(has_typed(301)).iter().sum::<usize>());
+}

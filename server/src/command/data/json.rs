@@ -1,0 +1,179 @@
+//! The commands of RedisJSON. A command finds the places that its path selects, and plans its edits from their values.
+
+pub(in crate::command) mod arrays;
+mod path;
+pub(in crate::command) mod reads;
+pub(in crate::command) mod writes;
+
+use std::sync::Arc;
+
+use crdt::prelude::EditError;
+use crdt::{Edit, Json, PathSegment};
+use replica::{ByteString, Keys};
+use serde_json::{Number, Value};
+
+use crate::command::data::json::path::{Path, Place};
+use crate::command::limits::{check_document, require_documents};
+use crate::command::requests::{call, look};
+use crate::keyspace::document::{self, Open};
+use crate::node::Node;
+use crate::request::arguments::Arguments;
+use crate::request::error::{Done, Refused};
+use crate::request::session::Session;
+use crate::request::step::Step;
+use crate::resp::{Protocol, Reply};
+
+/// The last argument with which a connection asks the coordinator for a reply in the shape of RESP3.
+const RESP3: &str = "RESP3";
+
+/// One edit at a place.
+enum Change {
+    Set(Value),
+    Remove,
+    Add(Number),
+    /// Appends to a text.
+    Append(String),
+    /// Inserts elements before an index.
+    Insert(usize, Vec<Value>),
+}
+
+impl Change {
+    fn least_bytes(&self) -> usize {
+        match self {
+            Self::Set(value) => document::measure(value).0,
+            Self::Insert(_, all) => all.iter().map(|value| document::measure(value).0).sum(),
+            Self::Append(text) => text.len(),
+            Self::Remove | Self::Add(_) => 0,
+        }
+    }
+
+    fn apply(self, place: &[PathSegment], root: &mut Edit<'_, Json>) -> Result<(), EditError> {
+        match self {
+            Self::Set(value) => root.at(place, |it| it.set(value)),
+            Self::Remove => root.remove_at(place),
+            Self::Add(by) => root.at(place, |it| match by.as_i64() {
+                Some(whole) => it.add(whole),
+                None => it.add_float(by.as_f64().unwrap_or_default()),
+            }),
+            Self::Append(text) => root.at(place, |it| it.text().push(&text)),
+            Self::Insert(index, all) => root
+                .at(place, |it| (index..).zip(all).try_for_each(|(index, value)| it.array().insert(index)?.set(value))),
+        }
+    }
+}
+
+/// The edits of one command.
+struct Plan<'n> {
+    changes: Vec<(Place, Change)>,
+    bytes: usize,
+    node: &'n Node,
+}
+
+impl<'n> Plan<'n> {
+    fn new(node: &'n Node) -> Self {
+        Self { changes: Vec::new(), bytes: 0, node }
+    }
+
+    fn add(&mut self, place: &[PathSegment], change: Change) -> Result<(), Reply> {
+        self.bytes += change.least_bytes();
+        self.changes.push((place.to_vec(), change));
+        check_document(self.bytes, self.node)
+    }
+
+    /// Makes the edits as one. Inner and later places come first, so that no edit moves the place of the next.
+    fn execute(mut self, document: &mut Open<'_>, keys: &mut Keys<'_, '_>) -> Result<(), Refused> {
+        if self.changes.is_empty() {
+            return Ok(());
+        }
+        require_documents(self.node)?;
+        self.changes.sort_by(|(one, _), (other, _)| other.cmp(one));
+        let mut changes = self.changes.into_iter();
+        Ok(document.edit(keys, |root| changes.try_for_each(|(place, change)| change.apply(&place, root)))?)
+    }
+}
+
+fn inside(place: &[PathSegment], segment: PathSegment) -> Place {
+    place.iter().cloned().chain([segment]).collect()
+}
+
+/// Opens a document, which may not exist.
+fn open<'a>(key: &'a [u8], keys: &Keys<'_, '_>, node: &'a Node) -> Result<Open<'a>, Refused> {
+    Some(node.document(key, keys)?).filter(|it| !it.is_hidden).ok_or_else(|| Reply::wrong_type().into())
+}
+
+fn existing<'a>(key: &'a [u8], keys: &Keys<'_, '_>, node: &'a Node) -> Result<Open<'a>, Refused> {
+    Some(open(key, keys, node)?).filter(|it| it.exists()).ok_or_else(|| no_such_key().into())
+}
+
+fn no_such_key() -> Reply {
+    Reply::error("ERR could not perform this operation on a key that doesn't exist")
+}
+
+/// Returns the name of a value's type.
+fn type_of(json: &Json) -> &'static str {
+    match json {
+        _ if json.is_object() => "object",
+        _ if json.is_array() => "array",
+        _ if json.is_text() => "string",
+        _ => match json.to_value() {
+            Value::Null => "null",
+            Value::Bool(_) => "boolean",
+            Value::Number(number) if number.is_f64() => "number",
+            Value::Number(_) => "integer",
+            _ => "string",
+        },
+    }
+}
+
+/// Returns a value that is neither an object nor an array.
+fn primitive(json: &Json) -> Option<Value> {
+    (!json.is_object() && !json.is_array()).then(|| json.to_value())
+}
+
+/// Plans and makes an edit at each place that has the `wanted` type, for which `plan` returns a reply.
+fn update(
+    (key, path, wanted): (&[u8], &Path, &str),
+    keys: &mut Keys<'_, '_>,
+    node: &Node,
+    mut plan: impl FnMut(&[PathSegment], &Json, &mut Plan<'_>) -> Result<Option<Reply>, Reply>,
+) -> Done {
+    let (mut document, mut edits) = (existing(key, keys, node)?, Plan::new(node));
+    let found = path.find(document.json());
+    let replies = found.iter().map(|(place, json)| plan(place, json, &mut edits)).collect::<Result<Vec<_>, _>>()?;
+    edits.execute(&mut document, keys)?;
+    match path.is_legacy {
+        true => replies.into_iter().flatten().next_back().ok_or_else(|| path.lacks(wanted).into()),
+        false => Ok(Reply::Array(replies.into_iter().map(|reply| reply.unwrap_or(Reply::Null)).collect())),
+    }
+}
+
+/// Returns a command as it is sent to its coordinator, if its reply has another shape in RESP3 and the client speaks that.
+pub(in crate::command) fn for_resp3(arguments: &Arguments<'_>, session: &Session) -> Option<Vec<ByteString>> {
+    let is_one_of = |names: &[&str]| names.iter().any(|name| arguments.is(0, name));
+    let added: &[&str] = match arguments.len() {
+        _ if session.protocol != Protocol::Resp3 => return None,
+        2 if is_one_of(&["JSON.TYPE"]) => &[".", RESP3],
+        3 if is_one_of(&["JSON.TYPE"]) => &[RESP3],
+        4 if is_one_of(&["JSON.NUMINCRBY", "JSON.NUMMULTBY"]) => &[RESP3],
+        _ => return None,
+    };
+    Some(arguments.to_kept().into_iter().chain(added.iter().map(|word| ByteString::from(*word))).collect())
+}
+
+/// Returns whether a command with `len` arguments of its own was changed by [`for_resp3`].
+fn is_resp3(arguments: &Arguments<'_>, len: usize) -> Result<bool, Reply> {
+    match arguments.len().saturating_sub(len) {
+        0 => Ok(false),
+        1 if arguments.is(len, RESP3) => Ok(true),
+        _ => Err(Reply::wrong_number_of_arguments(&arguments.text(0).to_ascii_lowercase())),
+    }
+}
+
+/// Starts a command whose reply depends on the protocol.
+fn by_protocol(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
+    let words = for_resp3(arguments, session).unwrap_or_else(|| arguments.to_kept());
+    match arguments.is(0, "JSON.TYPE") {
+        true => look(&Arguments::kept(&words), session, node),
+        false => call(&Arguments::kept(&words), session, node),
+    }
+}

@@ -1,0 +1,129 @@
+//! The commands on the arrays of documents.
+
+use std::sync::Arc;
+
+use crdt::{Json, List, PathSegment};
+use replica::Keys;
+use serde_json::Value;
+
+use crate::command::data::json::path::Path;
+use crate::command::data::json::reads::inspect;
+use crate::command::data::json::writes::editing;
+use crate::command::data::json::{Change, inside, update};
+use crate::command::limits::parse_json;
+use crate::command::requests::read_on_coordinator;
+use crate::command::spec::{Command, ONE_KEY, READ, REMOVE, WRITE};
+use crate::node::Node;
+use crate::request::arguments::Arguments;
+use crate::request::error::{Done, Refused};
+use crate::request::values::index_range;
+use crate::resp::Reply;
+
+pub(crate) static COMMANDS: &[Command] = &[
+    read_on_coordinator("JSON.ARRLEN", -2, READ, ONE_KEY, "json", "key [path]: returns the lengths of arrays.", length),
+    read_on_coordinator(
+        "JSON.ARRINDEX",
+        -4,
+        READ,
+        ONE_KEY,
+        "json",
+        "key path json [start [stop]]: returns the first index of a value in arrays, or -1.",
+        index,
+    ),
+    editing(
+        ("JSON.ARRAPPEND", "json.arrappend"),
+        -4,
+        WRITE,
+        "key path json [json ..]: appends to arrays. Concurrent elements are all kept.",
+        insert,
+    ),
+    editing(
+        ("JSON.ARRINSERT", "json.arrinsert"),
+        -5,
+        WRITE,
+        "key path index json [json ..]: inserts into arrays before an index.",
+        insert,
+    ),
+    editing(
+        ("JSON.ARRPOP", "json.arrpop"),
+        -2,
+        REMOVE,
+        "key [path [index]]: removes and returns an element of arrays, by default the last.",
+        pop,
+    ),
+    editing(
+        ("JSON.ARRTRIM", "json.arrtrim"),
+        5,
+        REMOVE,
+        "key path start stop: keeps only an inclusive range of arrays.",
+        trim,
+    ),
+];
+
+fn len_of(json: &Json) -> Option<usize> {
+    json.is_array().then(|| json.array().map_or(0, List::len))
+}
+
+/// Converts an index that counts from the end if it is negative. The result may be out of range.
+fn absolute(index: i64, len: usize) -> i64 {
+    if index < 0 { index.saturating_add(len as i64) } else { index }
+}
+
+fn optional(arguments: &Arguments<'_>, at: usize) -> Result<Option<i64>, Refused> {
+    (at < arguments.len()).then(|| arguments.integer(at)).transpose()
+}
+
+fn length(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) -> Done {
+    inspect((arguments.get(1), &Path::optional(arguments, 0)?, "array"), keys, node, |json| {
+        len_of(json).map(Reply::count)
+    })
+}
+
+/// `stop` is exclusive, and 0 stands for the end.
+fn index(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) -> Done {
+    let (path, wanted) = (Path::optional(arguments, 3)?, parse_json(arguments.get(3), node)?);
+    let (start, stop) = (optional(arguments, 4)?.unwrap_or(0), optional(arguments, 5)?.filter(|stop| *stop != 0));
+    inspect((arguments.get(1), &path, "array"), keys, node, |json| {
+        let len = len_of(json)?;
+        let range = absolute(start, len)..stop.map_or(i64::MAX, |stop| absolute(stop, len));
+        let mut elements = (0..).zip(json.array().into_iter().flat_map(List::iter));
+        Some(Reply::Integer(
+            elements.find(|(at, it)| range.contains(at) && it.to_value() == wanted).map_or(-1, |it| it.0),
+        ))
+    })
+}
+
+/// `JSON.ARRAPPEND` and `JSON.ARRINSERT`.
+fn insert(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) -> Done {
+    let index = arguments.is(0, "JSON.ARRINSERT").then(|| arguments.integer(3)).transpose()?;
+    let values = arguments.skip(3 + usize::from(index.is_some())).map(|text| parse_json(text, node));
+    let values: Vec<Value> = values.collect::<Result<_, _>>()?;
+    update((arguments.get(1), &Path::parse(arguments.get(2))?, "an array"), keys, node, |place, json, plan| {
+        let Some(len) = len_of(json) else { return Ok(None) };
+        let at = usize::try_from(index.map_or(len as i64, |index| absolute(index, len))).ok().filter(|at| *at <= len);
+        plan.add(place, Change::Insert(at.ok_or_else(|| Reply::error("ERR index out of bounds"))?, values.clone()))?;
+        Ok(Some(Reply::count(len + values.len())))
+    })
+}
+
+fn pop(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) -> Done {
+    let (path, index) = (Path::optional(arguments, 1)?, optional(arguments, 3)?.unwrap_or(-1));
+    update((arguments.get(1), &path, "an array"), keys, node, |place, json, plan| {
+        let Some(len) = len_of(json) else { return Ok(None) };
+        let at = absolute(index, len).min(len as i64 - 1).max(0) as usize;
+        let Some(element) = json.index(at) else { return Ok(Some(Reply::Null)) };
+        plan.add(&inside(place, PathSegment::Index(at)), Change::Remove)?;
+        Ok(Some(Reply::bulk(element.to_value().to_string())))
+    })
+}
+
+fn trim(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) -> Done {
+    let (path, start, stop) = (Path::parse(arguments.get(2))?, arguments.integer(3)?, arguments.integer(4)?);
+    update((arguments.get(1), &path, "an array"), keys, node, |place, json, plan| {
+        let Some(len) = len_of(json) else { return Ok(None) };
+        let kept = index_range(len, start, stop);
+        let mut others = (0..len).filter(|at| !kept.contains(at));
+        others.try_for_each(|at| plan.add(&inside(place, PathSegment::Index(at)), Change::Remove))?;
+        Ok(Some(Reply::count(kept.len())))
+    })
+}

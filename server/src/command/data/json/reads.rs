@@ -1,0 +1,270 @@
+//! The commands that read documents.
+
+use std::sync::Arc;
+
+use crdt::{AwMap, Json};
+use replica::{Answer, ByteString, Keys, Operation, Read};
+use serde_json::Value;
+
+use crate::command::data::json::path::{Path, text_of};
+use crate::command::data::json::{by_protocol, is_resp3, no_such_key, open, primitive, type_of};
+use crate::command::limits::check_name;
+use crate::command::requests::{ask_then, read_on_coordinator, request_with};
+use crate::command::spec::{ALL_BUT_LAST, Command, ONE_KEY, READ, on_connection};
+use crate::node::Node;
+use crate::request::arguments::Arguments;
+use crate::request::call::{Call, said};
+use crate::request::error::{Done, first_refusal};
+use crate::request::session::{Scope, Session};
+use crate::request::step::Step;
+use crate::resp::Reply;
+
+/// The longest string that `JSON.GET` puts between the parts of its reply.
+const LAYOUT_BYTES: usize = 16;
+
+pub(crate) static COMMANDS: &[Command] = &[
+    read_on_coordinator(
+        "JSON.GET",
+        -2,
+        READ,
+        ONE_KEY,
+        "json",
+        "key [INDENT s] [NEWLINE s] [SPACE s] [path ..]: returns values as JSON.",
+        get,
+    ),
+    on_connection(
+        "JSON.MGET",
+        -3,
+        READ,
+        ALL_BUT_LAST,
+        "json",
+        "key [key ..] path: returns the value at a path in each document.",
+        mget,
+    ),
+    on_connection("JSON.TYPE", -2, READ, ONE_KEY, "json", "key [path]: returns the types of values.", by_protocol)
+        .and_on_coordinator(types),
+    read_on_coordinator(
+        "JSON.STRLEN",
+        -2,
+        READ,
+        ONE_KEY,
+        "json",
+        "key [path]: returns the lengths of strings, in bytes.",
+        strlen,
+    ),
+    read_on_coordinator(
+        "JSON.OBJLEN",
+        -2,
+        READ,
+        ONE_KEY,
+        "json",
+        "key [path]: returns the numbers of members of objects.",
+        objlen,
+    ),
+    read_on_coordinator(
+        "JSON.OBJKEYS",
+        -2,
+        READ,
+        ONE_KEY,
+        "json",
+        "key [path]: returns the sorted keys of objects.",
+        objkeys,
+    ),
+    read_on_coordinator(
+        "JSON.SIBLINGS",
+        -2,
+        READ,
+        ONE_KEY,
+        "json",
+        "key [path]: returns the concurrent values at a path, the winner first; without one, of every place that has several.",
+        siblings,
+    ),
+];
+
+/// Replies with `of` each selected value. It returns `None` for a value of another type than `wanted`.
+pub(super) fn inspect(
+    (key, path, wanted): (&[u8], &Path, &str),
+    keys: &Keys<'_, '_>,
+    node: &Node,
+    of: impl Fn(&Json) -> Option<Reply>,
+) -> Done {
+    let document = open(key, keys, node)?;
+    match (document.exists(), path.is_legacy, &path.find(document.json())[..]) {
+        (false, true, _) => Ok(Reply::Null),
+        (false, false, _) => Err(no_such_key().into()),
+        (true, true, []) if wanted == "object" => Ok(Reply::Null),
+        (true, true, []) => Err(path.missing().into()),
+        (true, true, [(_, json), ..]) => of(json).ok_or_else(|| {
+            Reply::error(format!("WRONGTYPE wrong type of path value - expected {wanted} but found {}", type_of(json)))
+                .into()
+        }),
+        (true, false, found) => {
+            Ok(Reply::Array(found.iter().map(|(_, json)| of(json).unwrap_or(Reply::Null)).collect()))
+        }
+    }
+}
+
+/// The whitespace of a reply.
+#[derive(Default)]
+struct Layout<'a> {
+    indent: &'a [u8],
+    newline: &'a [u8],
+    space: &'a [u8],
+}
+
+impl Layout<'_> {
+    fn write(&self, value: &Value, depth: usize, out: &mut Vec<u8>) {
+        let (brackets, items): (&[u8], Vec<(Option<&String>, &Value)>) = match value {
+            Value::Array(all) => (b"[]", all.iter().map(|element| (None, element)).collect()),
+            Value::Object(all) => (b"{}", all.iter().map(|(key, member)| (Some(key), member)).collect()),
+            // Writing into memory does not fail.
+            other => return drop(serde_json::to_writer(out, other)),
+        };
+        let break_line = |depth, out: &mut Vec<u8>| out.extend(self.newline.iter().chain(&self.indent.repeat(depth)));
+        out.push(brackets[0]);
+        for (at, (key, item)) in items.iter().enumerate() {
+            out.extend((at > 0).then_some(b','));
+            break_line(depth + 1, out);
+            if let Some(key) = key {
+                drop(serde_json::to_writer(&mut *out, key));
+                out.extend(b":".iter().chain(self.space));
+            }
+            self.write(item, depth + 1, out);
+        }
+        if !items.is_empty() {
+            break_line(depth, out);
+        }
+        out.push(brackets[1]);
+    }
+}
+
+fn get(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) -> Done {
+    let (mut layout, mut paths, mut at) = (Layout::default(), Vec::new(), 2);
+    while at < arguments.len() {
+        let option = match arguments.word(at).as_str() {
+            "INDENT" => Some(&mut layout.indent),
+            "NEWLINE" => Some(&mut layout.newline),
+            "SPACE" => Some(&mut layout.space),
+            _ => None,
+        };
+        match option.filter(|_| at + 1 < arguments.len()) {
+            Some(option) => (*option, at) = (arguments.get(at + 1), at + 1),
+            None if arguments.is(at, "NOESCAPE") => {}
+            None => paths.push((arguments.text(at), Path::parse(arguments.get(at))?)),
+        }
+        at += 1;
+    }
+    if [layout.indent, layout.newline, layout.space].iter().any(|it| it.len() > LAYOUT_BYTES) {
+        return Err(Reply::error(format!("ERR INDENT, NEWLINE and SPACE take up to {LAYOUT_BYTES} bytes")).into());
+    }
+    let document = open(arguments.get(1), keys, node)?;
+    if !document.exists() {
+        return Ok(Reply::Null);
+    }
+    let (are_legacy, mut held_bytes) = (paths.iter().all(|(_, path)| path.is_legacy), keys.charged_bytes());
+    let mut selected = serde_json::Map::new();
+    for (given, path) in &paths {
+        let mut values = Vec::new();
+        for (_, json) in path.find(document.json()).into_iter().take(if are_legacy { 1 } else { usize::MAX }) {
+            let value = json.to_value();
+            held_bytes += crate::keyspace::document::measure(&value).0;
+            keys.set_charged_bytes(held_bytes)?;
+            values.push(value);
+        }
+        let value = if are_legacy { values.pop().ok_or_else(|| path.missing())? } else { values.into() };
+        selected.insert(given.clone(), value);
+    }
+    let value = match paths.len() {
+        0 => document.json().to_value(),
+        1 => selected.into_values().next().unwrap_or_default(),
+        _ => selected.into(),
+    };
+    let mut out = Vec::new();
+    layout.write(&value, 0, &mut out);
+    Ok(Reply::bulk(out))
+}
+
+/// Builds the read that executes a command on a key's coordinator.
+fn looking(words: &[&[u8]], scope: Scope, node: &Node) -> replica::Request {
+    let call = Call::Command(words.iter().map(|word| ByteString::from(*word)).collect()).encode();
+    request_with(scope, node, words[1], Operation::Read(Read::Call(call)))
+}
+
+fn mget(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {
+    let (path, keys) = (arguments.get(arguments.len() - 1), || arguments.skip(1).take(arguments.len() - 2));
+    if let Err(refused) = Path::parse(path).and_then(|_| keys().try_for_each(|key| check_name(node, key))) {
+        return refused.into();
+    }
+    let requests = keys().map(|key| looking(&[b"JSON.GET", key, path], session.scope(), node));
+    Step::ask_all(requests.collect(), |answers, node| {
+        let reply = |answer: &Answer| match answer {
+            Answer::Found(found) => said(&found.said.0),
+            _ => Reply::Null,
+        };
+        let or_null = |reply| match reply {
+            Reply::Error(why) if why.starts_with("WRONGTYPE") || why.starts_with("ERR Path") => Reply::Null,
+            reply => reply,
+        };
+        first_refusal(&answers, node).unwrap_or_else(|| Reply::Array(answers.iter().map(reply).map(or_null).collect()))
+    })
+}
+
+fn types(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) -> Done {
+    let (is_wrapped, path) = (is_resp3(arguments, 3)?, Path::parse(arguments.get(2))?);
+    let document = open(arguments.get(1), keys, node)?;
+    let mut names = path.find(document.json()).into_iter().map(|(_, json)| Reply::bulk(type_of(json)));
+    let reply = match () {
+        () if !document.exists() => Reply::Null,
+        () if path.is_legacy => names.next().unwrap_or(Reply::Null),
+        () => Reply::Array(names.collect()),
+    };
+    Ok(if is_wrapped { Reply::Array(vec![reply]) } else { reply })
+}
+
+fn strlen(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) -> Done {
+    let of = |json: &Json| Some(Reply::count(primitive(json)?.as_str()?.len()));
+    inspect((arguments.get(1), &Path::optional(arguments, 0)?, "string"), keys, node, of)
+}
+
+fn objlen(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) -> Done {
+    let of = |json: &Json| json.is_object().then(|| Reply::count(json.object().map_or(0, AwMap::len)));
+    inspect((arguments.get(1), &Path::optional(arguments, 0)?, "object"), keys, node, of)
+}
+
+fn objkeys(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) -> Done {
+    let names = |json: &Json| Reply::array(json.object().into_iter().flat_map(AwMap::iter).map(|(key, _)| key.clone()));
+    inspect((arguments.get(1), &Path::optional(arguments, 0)?, "object"), keys, node, |json| {
+        json.is_object().then(|| names(json))
+    })
+}
+
+/// Executes `JSON.SIBLINGS` for `DOT.GET`.
+pub(in crate::command) fn ask_siblings(key: &[u8], path: Option<&[u8]>, scope: Scope, node: &Node) -> Step {
+    let words: Vec<&[u8]> = [b"JSON.SIBLINGS", key].into_iter().chain(path).collect();
+    ask_then(looking(&words, scope, node), node, |found, _| said(&found.said.0).into())
+}
+
+/// Replies in the shape of `DOT.GET`. A document has no context, because `DOT.RESOLVE` replaces its siblings.
+fn siblings(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) -> Done {
+    let (path, document) = (Path::optional(arguments, 0)?, open(arguments.get(1), keys, node)?);
+    let root = document.json();
+    let places = match arguments.len() {
+        2 => root.paths_with_conflicts(),
+        _ => path
+            .find(root)
+            .into_iter()
+            .filter(|(_, json)| path.is_singular() || json.has_conflict())
+            .map(|it| it.0)
+            .collect(),
+    };
+    let describe = |place: &[_], value: Value| {
+        Reply::map([
+            (Reply::bulk("value"), Reply::bulk(value.to_string())),
+            (Reply::bulk("path"), Reply::bulk(text_of(place))),
+        ])
+    };
+    let values = places
+        .iter()
+        .flat_map(|place| root.at(place).into_iter().flat_map(Json::conflicts).map(|it| describe(place, it)));
+    Ok(Reply::map([(Reply::bulk("context"), Reply::Null), (Reply::bulk("siblings"), Reply::Array(values.collect()))]))
+}

@@ -1,0 +1,103 @@
+//! `/sync`, the WebSocket over which devices sync documents: the handshake, and who may connect.
+//!
+//! A browser cannot set headers, so a token travels as a second subprotocol, `bearer.<token>`. Nor can it read the status of
+//! a failed handshake, so a token is refused with a close frame.
+
+mod connection;
+mod document;
+
+use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
+
+use axum::Extension;
+use axum::extract::{Request, State};
+use axum::http::{HeaderMap, HeaderName, StatusCode, Uri, header};
+use axum::response::{IntoResponse as _, Response};
+use crdt::hub::SUBPROTOCOL;
+use tokio_tungstenite::tungstenite::handshake::derive_accept_key;
+
+use crate::acl::tokens::Grant;
+use crate::http::App;
+use crate::http::problem::{Problem, problem};
+use crate::node::Node;
+
+pub(super) const PATH: &str = "/sync";
+
+/// Returns the items of a header that is a list.
+fn listed(headers: &HeaderMap, name: HeaderName) -> impl Iterator<Item = &str> {
+    headers
+        .get_all(name)
+        .into_iter()
+        .filter_map(|value| value.to_str().ok())
+        .flat_map(|it| it.split(','))
+        .map(str::trim)
+}
+
+fn is_local(origin: &str) -> bool {
+    let host = origin.parse::<Uri>().ok().and_then(|uri| uri.host().map(str::to_owned)).unwrap_or_default();
+    host == "localhost" || host.trim_matches(['[', ']']).parse().is_ok_and(|ip: IpAddr| ip.is_loopback())
+}
+
+/// Returns whether a page may connect. A token is no ambient credential, so with keys any page may, unless some are listed.
+fn allows(origin: &str, node: &Node) -> bool {
+    match &node.options.sync.sync_origins {
+        Some(listed) => listed.split(',').any(|allowed| allowed.eq_ignore_ascii_case(origin)),
+        None => node.options.sync.sync_keys.is_some() || is_local(origin),
+    }
+}
+
+fn authorize(headers: &HeaderMap, from: IpAddr, node: &Node) -> Result<Grant, String> {
+    if node.options.sync.sync_keys.is_some() {
+        let token = listed(headers, header::SEC_WEBSOCKET_PROTOCOL).find_map(|it| it.strip_prefix("bearer."));
+        node.device_keys.verify(token.ok_or("this node needs a token")?)
+    } else if !from.to_canonical().is_loopback() {
+        Err("without --sync-keys, this node syncs only with devices on its own machine".to_owned())
+    } else if !node.acl.is_open() {
+        Err("this node has a password, so devices need tokens: start it with --sync-keys".to_owned())
+    } else {
+        Ok(Grant::of_everything())
+    }
+}
+
+pub(super) async fn upgrade(
+    State(app): State<App>,
+    Extension(from): Extension<SocketAddr>,
+    request: Request,
+) -> Result<Response, Problem> {
+    let (headers, node) = (request.headers(), &app.node);
+    let has = |name, wanted: &str| listed(headers, name).any(|item| item.eq_ignore_ascii_case(wanted));
+    let is_ours = has(header::UPGRADE, "websocket")
+        && has(header::SEC_WEBSOCKET_VERSION, "13")
+        && has(header::SEC_WEBSOCKET_PROTOCOL, SUBPROTOCOL);
+    let Some(key) = headers.get(header::SEC_WEBSOCKET_KEY).filter(|_| is_ours) else {
+        return Err(problem(
+            StatusCode::UPGRADE_REQUIRED,
+            "ERR",
+            &format!("this is a WebSocket with the subprotocol {SUBPROTOCOL}"),
+        ));
+    };
+    if headers.get(header::ORIGIN).is_some_and(|origin| !origin.to_str().is_ok_and(|origin| allows(origin, node))) {
+        return Err(problem(StatusCode::FORBIDDEN, "DENIED", "pages of this origin may not sync: see --sync-origins"));
+    }
+    if !app.turns.have_begun() || node.pause.is_stopped() || node.drain.has_begun() {
+        return Err(problem(StatusCode::SERVICE_UNAVAILABLE, "TRYAGAIN", "this node is not serving: try another"));
+    }
+    let Some(permit) = node.clients.seat(node.config.max_clients.get()) else {
+        return Err(problem(StatusCode::SERVICE_UNAVAILABLE, "BUSY", "max number of clients reached"));
+    };
+    let accepted = [
+        (header::CONNECTION, "upgrade".to_owned()),
+        (header::UPGRADE, "websocket".to_owned()),
+        (header::SEC_WEBSOCKET_ACCEPT, derive_accept_key(key.as_bytes())),
+        (header::SEC_WEBSOCKET_PROTOCOL, SUBPROTOCOL.to_owned()),
+    ];
+    let (grant, node) = (authorize(headers, from.ip(), node), Arc::clone(node));
+    let upgraded = hyper::upgrade::on(request);
+    tokio::task::spawn_local(async move {
+        if let Ok(stream) = upgraded.await {
+            connection::serve(stream, grant, node).await;
+        }
+        drop(permit);
+    });
+    Ok((StatusCode::SWITCHING_PROTOCOLS, accepted).into_response())
+}

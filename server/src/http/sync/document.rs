@@ -1,0 +1,146 @@
+//! The task that serves one open document of a device: it pushes what arrives, and pulls when the key changes.
+
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Instant;
+
+use bytes::Bytes;
+use crdt::hub::{ProblemKind, Subscription, Task};
+use replica::ByteString;
+use tokio::sync::mpsc::{Receiver, Sender, channel};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::task::JoinHandle;
+
+use crate::acl::tokens::Grant;
+use crate::command::dispatch;
+use crate::command::dot::devices::device_session;
+use crate::node::Node;
+use crate::node::budget::Budget;
+use crate::node::rooms::Seat;
+use crate::request::arguments::Arguments;
+use crate::request::step::Step;
+use crate::resp::Reply;
+
+/// The name that a device gives an open document.
+pub(super) type Handle = [u8; 2];
+/// A message, and its share of the connection's memory for received ones.
+type Received = (Bytes, OwnedSemaphorePermit);
+
+/// The state that the documents of a connection share.
+pub(super) struct Device {
+    pub(super) node: Arc<Node>,
+    pub(super) grant: Grant,
+    pub(super) outbox: Sender<Bytes>,
+    /// Bounds the requests in flight, and so the answers that wait to be sent.
+    pub(super) turns: Semaphore,
+}
+
+impl Device {
+    pub(super) async fn send(&self, handle: Handle, message: &[u8]) {
+        // The receiver is dropped only with all tasks of the connection.
+        let _ = self.outbox.send([&handle, message].concat().into()).await;
+    }
+
+    /// Executes `DOT.PULL` or `DOT.PUSH`, and returns the answer.
+    async fn execute(&self, command: &str, key: &[u8], request: Vec<u8>) -> Vec<u8> {
+        let (node, began) = (&self.node, Instant::now());
+        let (words, mut session) =
+            ([command.into(), key.into(), ByteString(request)], device_session(key, command == "DOT.PUSH", node));
+        let (mut step, mut budget) = (dispatch::run(&Arguments::kept(&words), &mut session, node), Budget::of(node));
+        while let Step::Ask(requests, finish) = step {
+            let answers;
+            (answers, budget) = budget.ask_all(None, node, requests).await;
+            step = finish(answers, node);
+        }
+        node.stats.calls.note(session.counted_as, began.elapsed(), !matches!(step, Step::Reply(Reply::Bulk(_))));
+        match step {
+            Step::Reply(Reply::Bulk(answer)) => answer.into(),
+            Step::Reply(Reply::Error(why)) => ProblemKind::Unavailable.because(why).to_answer(),
+            _ => ProblemKind::Unavailable.because("the coordinator has sent no answer").to_answer(),
+        }
+    }
+}
+
+/// An open document. Its task ends on drop.
+pub(super) struct Served {
+    inbox: Sender<Received>,
+    task: JoinHandle<()>,
+}
+
+impl Served {
+    pub(super) fn start(device: Rc<Device>, handle: Handle, key: Vec<u8>, subscription: Subscription) -> Self {
+        let ((inbox, incoming), seat) = (channel(4), Seat::take(&device.node, &key, &device.grant.sub));
+        Self {
+            inbox,
+            task: tokio::task::spawn_local(Document { device, handle, key, subscription, seat }.serve(incoming)),
+        }
+    }
+
+    pub(super) async fn deliver(&self, message: Bytes, held: OwnedSemaphorePermit) {
+        // The task runs until this is dropped.
+        let _ = self.inbox.send((message, held)).await;
+    }
+}
+
+impl Drop for Served {
+    fn drop(&mut self) {
+        self.task.abort();
+    }
+}
+
+struct Document {
+    device: Rc<Device>,
+    handle: Handle,
+    key: Vec<u8>,
+    subscription: Subscription,
+    seat: Seat,
+}
+
+impl Document {
+    async fn serve(mut self, mut incoming: Receiver<Received>) {
+        let mut must_pull = true;
+        loop {
+            if self.seat.take_staleness() || must_pull {
+                let pull = self.subscription.pull();
+                self.ask("DOT.PULL", pull).await;
+            }
+            for other in self.seat.take_presences() {
+                self.device.send(self.handle, &Subscription::presence(other.id, &other.user, &other.state.0)).await;
+            }
+            must_pull = tokio::select! {
+                Some((message, _held)) = incoming.recv() => self.receive(&message).await,
+                () = self.seat.woken() => false,
+            };
+        }
+    }
+
+    /// Acts on a message, and returns whether a pull must follow.
+    async fn receive(&mut self, message: &[u8]) -> bool {
+        let problem = match self.subscription.receive(message) {
+            Ok(Task::Push(_)) if !self.device.grant.may_write(&self.key) => {
+                ProblemKind::Forbidden.because("the token does not allow writing this key")
+            }
+            Ok(Task::Push(push)) => {
+                self.ask("DOT.PUSH", push).await;
+                return true;
+            }
+            Ok(Task::Presence(state)) => {
+                self.seat.set_presence(state);
+                return false;
+            }
+            Ok(task) => return task == Task::Pull,
+            Err(problem) => problem,
+        };
+        self.device.send(self.handle, &problem.to_message()).await;
+        false
+    }
+
+    async fn ask(&mut self, command: &str, request: Vec<u8>) {
+        let _turn = self.device.turns.acquire().await;
+        // The box keeps the task of an idle document small.
+        let answer = Box::pin(self.device.execute(command, &self.key, request)).await;
+        for message in self.subscription.answered(&answer) {
+            self.device.send(self.handle, &message).await;
+        }
+    }
+}

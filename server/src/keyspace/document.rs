@@ -1,0 +1,243 @@
+//! JSON documents in the cells of a key.
+//!
+//! A document exists while it has an *anchor*: a [`CellKind::Document`] cell that only its creation writes. The anchor's name
+//! is a *life*. The contents are *parts*, changes and snapshots of a [`Hub`], in notes that are tagged with the lives known
+//! to their writer. A part counts while any of its tags has an anchor. So a write that is concurrent with `DEL` brings
+//! nothing back, and concurrent creations merge.
+//!
+//! ```text
+//! life = postcard(partition, dot of the creation)
+//! note = name: 'j' level hash:16        value: postcard(lives) part
+//! ```
+//! Sixteen parts of one level fold into one of the next, and a snapshot replaces all once they outgrow the last one.
+
+mod cache;
+
+use crdt::hub::{Author, Hub, Lives, Part, Problem, ProblemKind};
+use crdt::{Json, reading};
+use replica::{ByteString, CellId, CellKind, Dot, Failure, Found, Keys, PartitionId, Read, View, Write};
+use serde_json::Value;
+use xxhash_rust::xxh3::xxh3_128;
+
+pub(crate) use cache::{Documents, Open};
+
+const PART: u8 = b'j';
+/// The level of a snapshot.
+const SNAPSHOT: u8 = u8::MAX;
+const FOLDED_PARTS: usize = 16;
+/// The size of the changes below which no snapshot is worth writing.
+const LEAST_CHANGE_BYTES: usize = 4 * 1024;
+/// The least metadata that a stored value has.
+const VALUE_BYTES: usize = 8;
+
+/// Returns whether a note belongs to a document.
+pub(crate) fn is_part(name: &[u8]) -> bool {
+    name.first() == Some(&PART)
+}
+
+/// Returns a lower bound on the stored size of a value, and its depth.
+pub(crate) fn measure(value: &Value) -> (usize, usize) {
+    let add = |(bytes, depth): (usize, usize), (key, inner): (usize, &Value)| {
+        let (inner_bytes, inner_depth) = measure(inner);
+        (bytes + key + inner_bytes, depth.max(inner_depth + 1))
+    };
+    match value {
+        Value::Array(all) => all.iter().map(|element| (VALUE_BYTES, element)).fold((VALUE_BYTES, 0), add),
+        Value::Object(all) => all.iter().map(|(_, member)| (1, member)).fold((VALUE_BYTES, 0), add),
+        other => (VALUE_BYTES + other.as_str().map_or(0, str::len), 0),
+    }
+}
+
+pub(crate) fn too_large(bytes: usize, limit_bytes: u64) -> Problem {
+    ProblemKind::TooLarge.because(format!(
+        "a document of {bytes} bytes is over the limit of {limit_bytes} (CONFIG SET max-document-bytes changes it)"
+    ))
+}
+
+fn failure(why: impl std::fmt::Display) -> Failure {
+    Failure::Application(format!("ERR {why}").into())
+}
+
+/// Returns the value in a read of a whole key.
+pub(crate) fn value_in(found: &Found) -> Option<Value> {
+    let mut document = Document::default();
+    document.load(found, |_| false).ok().map(|()| document.json().to_value())
+}
+
+/// Writes a document to a key that does not exist.
+pub(crate) fn create(key: &[u8], text: &[u8], keys: &mut Keys<'_, '_>) -> Result<(), Failure> {
+    let (value, mut document): (Value, Document) =
+        (serde_json::from_slice(text).map_err(failure)?, Document::default());
+    let part = document.hub.edit(&mut Author::default(), keys.now_ms(), |root| root.set(value)).map_err(failure)?;
+    document.store(key, part, u64::MAX, keys)?.map_err(failure)
+}
+
+/// Returns whether a life that has no anchor here has ended, as opposed to not having arrived. The partition's clock
+/// remembers its dot for ever. A life from another cluster has ended too.
+pub(crate) fn has_ended(life: &[u8], keys: &Keys<'_, '_>, view: &View) -> bool {
+    match postcard::from_bytes::<(PartitionId, Dot)>(life) {
+        Ok((partition, dot)) if partition == keys.partition() && view.members.nodes.contains_key(&dot.actor.node) => {
+            keys.clock().contains(&dot)
+        }
+        _ => true,
+    }
+}
+
+/// A part that counts.
+#[derive(Debug)]
+struct Stored {
+    name: Vec<u8>,
+    bytes: usize,
+    /// Whether it is tagged with all lives.
+    is_current: bool,
+    /// Whether the hub has all of it.
+    is_included: bool,
+}
+
+impl Stored {
+    fn level(&self) -> u8 {
+        self.name.get(1).copied().unwrap_or(SNAPSHOT)
+    }
+}
+
+/// A decoded document, and the cells that hold it.
+#[derive(Debug, Default)]
+pub(crate) struct Document {
+    pub(crate) hub: Hub,
+    /// The anchors, and the tags of the parts that count. It is empty if the document does not exist.
+    pub(crate) lives: Lives,
+    parts: Vec<Stored>,
+    /// The names of the parts whose lives have all ended.
+    dead: Vec<ByteString>,
+}
+
+impl Document {
+    pub(crate) fn exists(&self) -> bool {
+        !self.lives.is_empty()
+    }
+
+    pub(crate) fn json(&self) -> &Json {
+        self.hub.json()
+    }
+
+    pub(crate) fn export(&self) -> Vec<u8> {
+        self.hub.export(&self.lives)
+    }
+
+    fn bytes(&self) -> usize {
+        self.parts.iter().map(|part| part.bytes).sum()
+    }
+
+    /// Brings the document up to date with a read of its whole key.
+    fn load(&mut self, found: &Found, has_ended: impl Fn(&[u8]) -> bool) -> Result<(), Failure> {
+        let damaged = |why: &dyn std::fmt::Display| failure(format!("a part of this document is damaged: {why}"));
+        let anchors: Lives = found.of(CellKind::Document).map(|(life, _)| life.to_vec()).collect();
+        let notes = found.of(CellKind::Note).filter(|(name, _)| is_part(name));
+        let values: Vec<_> = notes.filter_map(|(name, cell)| Some((name, reading::winner(&cell.live)?))).collect();
+        let (mut lives, mut counted, mut dead) = (anchors.clone(), Vec::new(), Vec::new());
+        for (name, value) in &values {
+            let (tags, part): (Lives, _) = postcard::take_from_bytes(value).map_err(|why| damaged(&why))?;
+            if !tags.is_disjoint(&anchors) {
+                lives.extend(tags.iter().cloned());
+                counted.push((*name, tags, part));
+            } else if tags.iter().all(|life| has_ended(life)) {
+                dead.push(ByteString::from(*name));
+            }
+        }
+        if !self.lives.is_subset(&lives) || !self.exists() {
+            self.hub = Hub::default();
+        }
+        let parts: Vec<&[u8]> = counted.iter().map(|(.., part)| *part).collect();
+        let includes = self.hub.load(&parts).map_err(|why| damaged(&why))?;
+        let stored = |((name, tags, part), is_included): ((&[u8], Lives, &[u8]), bool)| Stored {
+            name: name.to_vec(),
+            bytes: part.len(),
+            is_current: tags == lives,
+            is_included,
+        };
+        self.parts = counted.into_iter().zip(includes).map(stored).collect();
+        (self.lives, self.dead) = (lives, dead);
+        Ok(())
+    }
+
+    /// Stores what the hub has gained, and creates the document unless it exists. Writes nothing if it would grow past the
+    /// limit.
+    fn store(
+        &mut self,
+        key: &[u8],
+        part: Part,
+        limit_bytes: u64,
+        keys: &mut Keys<'_, '_>,
+    ) -> Result<Result<(), Problem>, Failure> {
+        let written = match part {
+            Part::None => None,
+            Part::Changes(changes) if self.has_room_for(changes.len(), limit_bytes) => Some((0, changes)),
+            _ => Some((SNAPSHOT, self.hub.snapshot())),
+        };
+        let bytes = written.as_ref().map_or(0, |(_, part)| part.len());
+        if bytes as u64 > limit_bytes && bytes > self.bytes() {
+            return Ok(Err(too_large(bytes, limit_bytes)));
+        }
+        if !self.exists() {
+            self.anchor(key, keys)?;
+        }
+        let Some((level, part)) = written else { return Ok(Ok(())) };
+        let replaced = self.parts.extract_if(.., |old| level == SNAPSHOT && old.is_included).collect();
+        self.put(key, (level, &part), replaced, keys)?;
+        self.fold(key, keys).map(Ok)
+    }
+
+    fn anchor(&mut self, key: &[u8], keys: &mut Keys<'_, '_>) -> Result<(), Failure> {
+        let life = postcard::to_allocvec(&(keys.partition(), keys.next_dot())).map_err(failure)?;
+        keys.put_siblings(key, &CellId { kind: CellKind::Document, name: life.clone() }, &[ByteString::default()])?;
+        self.lives.insert(life);
+        Ok(())
+    }
+
+    /// Returns whether changes can be stored without a snapshot. Parts with fewer tags may end before the changes do.
+    fn has_room_for(&self, bytes: usize, limit_bytes: u64) -> bool {
+        let snapshots: Vec<usize> = self.parts.iter().filter(|it| it.level() == SNAPSHOT).map(|it| it.bytes).collect();
+        let (snapshot, total) = (snapshots.iter().sum::<usize>(), self.bytes() + bytes);
+        snapshots.len() < 2
+            && self.parts.iter().all(|part| part.is_current || !part.is_included)
+            && total - snapshot <= snapshot.max(LEAST_CHANGE_BYTES)
+            && total as u64 <= limit_bytes
+    }
+
+    /// Writes a part in place of others, and removes the dead ones.
+    fn put(
+        &mut self,
+        key: &[u8],
+        (level, part): (u8, &[u8]),
+        replaced: Vec<Stored>,
+        keys: &mut Keys<'_, '_>,
+    ) -> Result<(), Failure> {
+        let value = [&postcard::to_allocvec(&self.lives).map_err(failure)?, part].concat();
+        let name = [&[PART, level][..], &xxh3_128(&value).to_le_bytes()].concat();
+        keys.write(key, &Write::Put(CellKind::Note, vec![(name.clone().into(), value.into())]))?;
+        let old = replaced.into_iter().filter(|old| old.name != name).map(|old| ByteString(old.name));
+        let removed: Vec<ByteString> = old.chain(self.dead.drain(..)).collect();
+        if !removed.is_empty() {
+            keys.write(key, &Write::Remove(CellKind::Note, removed))?;
+        }
+        self.parts.push(Stored { name, bytes: part.len(), is_current: true, is_included: true });
+        Ok(())
+    }
+
+    fn fold(&mut self, key: &[u8], keys: &mut Keys<'_, '_>) -> Result<(), Failure> {
+        for level in 0..SNAPSHOT - 1 {
+            let is_due = |part: &Stored| part.level() == level && part.is_current && part.is_included;
+            if self.parts.iter().filter(|part| is_due(part)).count() < FOLDED_PARTS {
+                break;
+            }
+            let due: Vec<Stored> = self.parts.extract_if(.., |part| is_due(part)).collect();
+            let ids = due.iter().map(|part| CellId { kind: CellKind::Note, name: part.name.clone() });
+            let found = keys.read(key, &Read::Cells(ids.collect()))?;
+            let values: Vec<_> = found.of(CellKind::Note).filter_map(|(_, cell)| reading::winner(&cell.live)).collect();
+            let parts = values.iter().map(|value| postcard::take_from_bytes::<Lives>(value).map(|(_, part)| part));
+            let folded = Hub::fold(parts.collect::<Result<Vec<_>, _>>().map_err(failure)?);
+            self.put(key, (level + 1, &folded), due, keys)?;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,161 @@
+//! Keeps decoded documents, so that an edit costs what it touches. The key's digest shows whether one is current.
+
+use std::ops::Deref;
+use std::sync::{Mutex, PoisonError};
+
+use crdt::hub::{Author, Part, Problem, ProblemKind, Request};
+use crdt::prelude::EditError;
+use crdt::{Edit, Json};
+use lru::LruCache;
+use replica::{CellKind, Failure, Keys, Read, View};
+use xxhash_rust::xxh3::xxh3_64;
+
+use crate::config::Config;
+use crate::keyspace::document::{Document, failure, has_ended};
+
+/// The estimated memory of a decoded document: so much for each stored byte, and so much besides.
+const MEMORY_PER_BYTE: usize = 24;
+const EMPTY_BYTES: usize = 1_024;
+/// The number of keys for which the node remembers its actor. It edits any other as a new one, which adds 40 bytes.
+const AUTHORS: usize = 100_000;
+/// A digest that no key with cells has.
+const STALE: u64 = 0;
+
+#[derive(Debug)]
+struct Cached {
+    /// Each document with the digest of its key and its estimated memory, by stored name.
+    documents: LruCache<Vec<u8>, (Document, u64, usize)>,
+    bytes: usize,
+    authors: LruCache<u64, Author>,
+}
+
+/// The decoded documents of a node.
+#[derive(Debug)]
+pub(crate) struct Documents(Mutex<Cached>);
+
+impl Default for Documents {
+    fn default() -> Self {
+        let cached = Cached { documents: LruCache::unbounded(), bytes: 0, authors: LruCache::unbounded() };
+        Self(Mutex::new(cached))
+    }
+}
+
+impl Documents {
+    fn with<T>(&self, work: impl FnOnce(&mut Cached) -> T) -> T {
+        work(&mut self.0.lock().unwrap_or_else(PoisonError::into_inner))
+    }
+
+    /// Opens the document of a key, which may not exist.
+    pub(crate) fn open<'a>(
+        &'a self,
+        key: &'a [u8],
+        keys: &Keys<'_, '_>,
+        view: &View,
+        config: &'a Config,
+    ) -> Result<Open<'a>, Failure> {
+        let name = keys.namespace().map_or(key.into(), |database| database.stored(key)).into_owned();
+        let cached = self.with(|all| all.documents.pop(&name).inspect(|(.., bytes)| all.bytes -= bytes));
+        let (mut document, known, _) = cached.unwrap_or_default();
+        let (summary, digest) = (keys.read(key, &Read::Summary)?, keys.digest(key)?);
+        let is_hidden = summary.kind.is_some_and(|kind| kind != CellKind::Document);
+        if is_hidden && summary.counts.of(CellKind::Document) == 0 {
+            document = Document::default();
+        } else if digest == STALE || digest != known {
+            document.load(&keys.read(key, &Read::All)?, |life| has_ended(life, keys, view))?;
+        }
+        Ok(Open { all: self, config, key, name, document, digest, is_hidden })
+    }
+}
+
+/// A document that is out of the cache for one command.
+pub(crate) struct Open<'a> {
+    all: &'a Documents,
+    config: &'a Config,
+    key: &'a [u8],
+    name: Vec<u8>,
+    document: Document,
+    /// The digest of the key while it holds exactly this document.
+    digest: u64,
+    /// Whether the key shows another type.
+    pub(crate) is_hidden: bool,
+}
+
+impl Deref for Open<'_> {
+    type Target = Document;
+
+    fn deref(&self) -> &Document {
+        &self.document
+    }
+}
+
+impl Open<'_> {
+    /// Edits the document as this node, and creates it unless it exists.
+    pub(crate) fn edit(
+        &mut self,
+        keys: &mut Keys<'_, '_>,
+        change: impl FnOnce(&mut Edit<'_, Json>) -> Result<(), EditError>,
+    ) -> Result<(), Failure> {
+        let id = xxh3_64(&self.name);
+        let mut author = self.all.with(|all| all.authors.pop(&id)).unwrap_or_default();
+        let part = self.document.hub.edit(&mut author, keys.now_ms(), change);
+        self.all.with(|all| {
+            all.authors.put(id, author);
+            if all.authors.len() > AUTHORS {
+                all.authors.pop_lru();
+            }
+        });
+        self.store(part.map_err(failure)?, self.config.max_document_bytes.get(), keys)?.map_err(failure)
+    }
+
+    /// Merges and stores a device's upload, and returns the answer.
+    pub(crate) fn push(&mut self, request: &Request<'_>, keys: &mut Keys<'_, '_>) -> Result<Vec<u8>, Failure> {
+        if request.lives().is_empty() && !request.creates() {
+            return Ok(ProblemKind::Invalid.because("a device must create a document before it uploads").to_answer());
+        }
+        self.digest = STALE;
+        let answer = match self.document.hub.push(request) {
+            Ok((part, answer)) => self.store(part, self.config.max_document_bytes.get(), keys)?.map(|()| answer),
+            Err(problem) => Err(problem),
+        };
+        Ok(answer.unwrap_or_else(|problem| problem.to_answer()))
+    }
+
+    /// Merges an [export](Document::export). Devices that know its lives go on syncing. Fails with `None` if it is damaged.
+    pub(crate) fn import(&mut self, bytes: &[u8], keys: &mut Keys<'_, '_>) -> Result<(), Option<Failure>> {
+        self.digest = STALE;
+        let lives = self.document.hub.import(bytes).map_err(|_| None)?;
+        if !self.exists() {
+            self.document.anchor(self.key, keys)?;
+        }
+        self.document.lives.extend(lives);
+        Ok(self.store(Part::Snapshot, u64::MAX, keys)?.map_err(failure)?)
+    }
+
+    fn store(&mut self, part: Part, limit_bytes: u64, keys: &mut Keys<'_, '_>) -> Result<Result<(), Problem>, Failure> {
+        self.digest = STALE;
+        let stored = self.document.store(self.key, part, limit_bytes, keys)?;
+        if stored.is_ok() {
+            self.digest = keys.digest(self.key)?;
+        }
+        Ok(stored)
+    }
+}
+
+impl Drop for Open<'_> {
+    fn drop(&mut self) {
+        let (name, document) = (std::mem::take(&mut self.name), std::mem::take(&mut self.document));
+        if !document.exists() {
+            return;
+        }
+        let bytes = EMPTY_BYTES + name.len() + document.bytes() * MEMORY_PER_BYTE + document.hub.history_bytes();
+        // Large documents take long to free, so that happens outside the lock.
+        let mut evicted = Vec::new();
+        self.all.with(|all| {
+            all.bytes += bytes;
+            evicted.extend(all.documents.put(name, (document, self.digest, bytes)).inspect(|it| all.bytes -= it.2));
+            while all.documents.len() > 1 && all.bytes as u64 > self.config.document_cache_bytes.get() {
+                evicted.extend(all.documents.pop_lru().map(|(_, it)| it).inspect(|it| all.bytes -= it.2));
+            }
+        });
+    }
+}

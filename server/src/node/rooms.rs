@@ -1,0 +1,174 @@
+//! Connects the [rooms](crate::clients::rooms) of all nodes through the owners of their keys.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use replica::{Batch, Namespace, NodeId, View};
+use xxhash_rust::xxh3::xxh3_64;
+
+use crate::clients::rooms::{Member, News, Presence, Room};
+use crate::node::Node;
+use crate::peer::PeerFrame;
+
+/// Watches and presences are renewed at this interval, and expire after three.
+const RENEWAL_S: u64 = 10;
+const EXPIRY_MS: u64 = 3 * RENEWAL_S * 1_000;
+/// Devices pull at this interval, in case news of a change was lost.
+const PULL_S: u64 = 60;
+
+impl Node {
+    /// Wakes the clients and devices that wait for the keys that a batch changes.
+    #[inline]
+    pub(crate) fn wake(&self, batch: &Batch) {
+        self.waiting_clients.wake(batch);
+        if self.rooms.are_there() {
+            self.wake_rooms(batch);
+        }
+    }
+
+    fn wake_rooms(&self, batch: &Batch) {
+        self.rooms.with(|all| {
+            let cleared = batch.clears().then(|| all.keys().map(Vec::as_slice)).into_iter().flatten();
+            let mut keys: Vec<&[u8]> = batch.keys().filter(|key| all.contains_key(*key)).chain(cleared).collect();
+            keys.dedup();
+            for key in keys {
+                all[key].wake(true);
+                self.tell_watchers(key, &all[key], &News::Changed(key.into()), self.id);
+            }
+        });
+    }
+
+    fn owners(&self, key: &[u8], view: &View) -> Vec<NodeId> {
+        view.replicas(self.slots.partition_of(Namespace::split(key).1)).serving.clone()
+    }
+
+    fn tell_owners(&self, key: &[u8], news: &News) {
+        let view = self.view();
+        let others =
+            self.owners(key, &view).into_iter().filter(|owner| *owner != self.id && view.alive.contains(owner));
+        others.for_each(|owner| self.peers.send(owner, &PeerFrame::Room(news.clone())));
+    }
+
+    /// Tells the watching nodes, except the source of the news and the owners, which hear it at first hand.
+    fn tell_watchers(&self, key: &[u8], room: &Room, news: &News, source: NodeId) {
+        let owners = if room.watchers.is_empty() { Vec::new() } else { self.owners(key, &self.view()) };
+        let others = room.watchers.keys().filter(|node| **node != source && !owners.contains(node));
+        others.for_each(|node| self.peers.send(*node, &PeerFrame::Room(news.clone())));
+    }
+
+    /// Shows the presence of one of this node's devices everywhere.
+    fn announce(&self, key: &[u8], room: &mut Room, presence: Presence) {
+        self.tell_owners(key, &News::Presence(key.into(), presence.clone(), true));
+        self.tell_watchers(key, room, &News::Presence(key.into(), presence.clone(), false), self.id);
+        room.show(presence, self.now_ms() + EXPIRY_MS);
+    }
+
+    pub(crate) fn hear_of_room(&self, from: NodeId, news: News) {
+        let until_ms = self.now_ms() + EXPIRY_MS;
+        self.rooms.with(|all| match news {
+            News::Changed(key) => all.get(&key.0).into_iter().for_each(|room| room.wake(true)),
+            News::Watch(key) => {
+                let room = all.entry(key.0.clone()).or_default();
+                // The key may have changed between the watcher's first pull and now.
+                if room.watchers.insert(from, until_ms).is_none() {
+                    let shown = room.presences.values().map(|(it, _)| News::Presence(key.clone(), it.clone(), false));
+                    shown
+                        .chain([News::Changed(key.clone())])
+                        .for_each(|it| self.peers.send(from, &PeerFrame::Room(it)));
+                }
+            }
+            News::Presence(key, presence, is_passed_on) => {
+                let room = all.entry(key.0.clone()).or_default();
+                if is_passed_on {
+                    self.tell_watchers(&key.0, room, &News::Presence(key.clone(), presence.clone(), false), from);
+                }
+                room.show(presence, until_ms);
+            }
+        });
+    }
+
+    /// Does one second's share of renewals, pulls and expiry, or all after a change of the cluster.
+    pub(crate) fn renew_rooms(&self) {
+        let (now_ms, is_all_due) = (self.now_ms(), self.rooms.take_new_view());
+        self.rooms.with(|all| {
+            all.retain(|key, room| {
+                let phase = xxh3_64(key) % PULL_S + now_ms / 1_000;
+                if !room.members.is_empty() && (is_all_due || phase.is_multiple_of(RENEWAL_S)) {
+                    self.tell_owners(key, &News::Watch(key.as_slice().into()));
+                    let own = room.members.keys().filter_map(|id| Some(room.presences.get(id)?.0.clone()));
+                    own.collect::<Vec<_>>().into_iter().for_each(|presence| self.announce(key, room, presence));
+                }
+                if is_all_due || phase.is_multiple_of(PULL_S) {
+                    room.wake(true);
+                }
+                room.expire(now_ms)
+            });
+        });
+    }
+}
+
+/// The place of one device in a room, which it leaves on drop.
+pub(crate) struct Seat {
+    node: Arc<Node>,
+    key: Vec<u8>,
+    member: Arc<Member>,
+    own: Presence,
+    /// The numbers of the presences that the device has been shown.
+    shown: HashMap<u64, u64>,
+}
+
+impl Seat {
+    /// Enters the room of a key of database 0.
+    pub(crate) fn take(node: &Arc<Node>, key: &[u8], user: &str) -> Self {
+        let (key, member) = (Namespace::default().stored(key).into_owned(), Arc::<Member>::default());
+        let own = Presence { id: fastrand::u64(..), user: user.to_owned(), ..Presence::default() };
+        node.rooms.with(|all| {
+            let members = &mut all.entry(key.clone()).or_default().members;
+            if members.is_empty() {
+                node.tell_owners(&key, &News::Watch(key.as_slice().into()));
+            }
+            members.insert(own.id, Arc::clone(&member));
+        });
+        Self { node: Arc::clone(node), key, member, own, shown: HashMap::new() }
+    }
+
+    /// Waits until the key or a presence may have changed.
+    pub(crate) async fn woken(&self) {
+        self.member.wake.notified().await;
+    }
+
+    /// Returns whether the key may have changed since the last call.
+    pub(crate) fn take_staleness(&self) -> bool {
+        self.member.is_stale.swap(false, Ordering::SeqCst)
+    }
+
+    pub(crate) fn set_presence(&mut self, state: Vec<u8>) {
+        (self.own.state, self.own.number) = (state.into(), self.own.number + 1);
+        let announce = |room: &mut Room| self.node.announce(&self.key, room, self.own.clone());
+        self.node.rooms.with(|all| all.get_mut(&self.key).map(announce));
+    }
+
+    /// Returns the presences that have changed since the last call.
+    pub(crate) fn take_presences(&mut self) -> Vec<Presence> {
+        self.node.rooms.with(|all| {
+            let known = all.get(&self.key).into_iter().flat_map(|room| room.presences.values().map(|(it, _)| it));
+            let others: Vec<&Presence> = known.filter(|it| it.id != self.own.id && !it.state.0.is_empty()).collect();
+            let before = std::mem::replace(&mut self.shown, others.iter().map(|it| (it.id, it.number)).collect());
+            let left = before
+                .keys()
+                .filter(|id| !self.shown.contains_key(id))
+                .map(|id| Presence { id: *id, ..Presence::default() });
+            others.into_iter().filter(|it| before.get(&it.id) != Some(&it.number)).cloned().chain(left).collect()
+        })
+    }
+}
+
+impl Drop for Seat {
+    fn drop(&mut self) {
+        if !self.own.state.0.is_empty() {
+            self.set_presence(Vec::new());
+        }
+        self.node.rooms.with(|all| all.get_mut(&self.key).map(|room| room.members.remove(&self.own.id)));
+    }
+}

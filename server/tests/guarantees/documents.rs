@@ -1,0 +1,233 @@
+//! Documents on the simulated cluster: a model of their deletion, and devices that lose answers, change nodes and stay away.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+
+use crdt::Memory;
+use crdt::hub::{Device, Opening, ProblemKind, Status, Subscription, Task};
+use serde_json::{Value, json};
+
+use crate::cluster::Cluster;
+use crate::number;
+
+fn value(cluster: &mut Cluster, node: usize) -> Value {
+    serde_json::from_str(&cluster.run(node, "JSON.GET k").reply[0]).unwrap_or_default()
+}
+
+fn heal(cluster: &mut Cluster) {
+    cluster.split(&[]);
+    cluster.pass(3_000);
+}
+
+/// Every order of writes, deletions and heals on the two sides of a split. A write is large, so that it is a snapshot.
+///
+/// A document exists as long as one of its creations was seen by no deletion. It has what was written under those, and
+/// nothing that was written only under others. No time is involved: a marker that expires could not give that.
+#[test]
+fn a_deletion_ends_exactly_the_creations_that_it_has_seen() {
+    const STEPS: u32 = 5;
+    for plan in 0..5_usize.pow(STEPS) {
+        let mut cluster = Cluster::new(&[0; 3], 1);
+        cluster.split(&[0]);
+        // The creations that each side knows and those that it has deleted, and under which ones each step wrote.
+        let (mut known, mut ended): ([BTreeSet<u32>; 2], [BTreeSet<u32>; 2]) = Default::default();
+        let mut written = BTreeMap::<u32, BTreeSet<u32>>::new();
+        for step in 0..STEPS {
+            match plan / 5_usize.pow(step) % 5 {
+                side @ 0..2 => {
+                    if known[side].is_subset(&ended[side]) {
+                        known[side].insert(step);
+                    }
+                    let patch = json!({step.to_string(): "x".repeat(5_000 << step)});
+                    assert_eq!(cluster.run(side, &format!("JSON.MERGE k $ {patch}")).reply, ["OK"]);
+                    written.insert(step, &known[side] - &ended[side]);
+                }
+                side @ 2..4 => {
+                    cluster.run(side - 2, "DEL k");
+                    ended[side - 2] = known[side - 2].clone();
+                }
+                _ => {
+                    heal(&mut cluster);
+                    cluster.split(&[0]);
+                    [known, ended] = [known, ended].map(|[one, other]| [&one | &other, &one | &other]);
+                }
+            }
+        }
+        heal(&mut cluster);
+        let (alive, found) = (&(&known[0] | &known[1]) - &(&ended[0] | &ended[1]), value(&mut cluster, 0));
+        assert_eq!(found.is_null(), alive.is_empty(), "plan {plan}");
+        for (step, lives) in &written {
+            let is_joined = written.values().any(|other| other.len() > 1 && !other.is_disjoint(lives));
+            let (is_there, must_be) = (found.get(step.to_string()).is_some(), !lives.is_disjoint(&alive));
+            assert!(is_there == must_be || (is_there && is_joined), "plan {plan}, step {step}");
+        }
+    }
+}
+
+#[test]
+fn a_snapshot_that_was_cut_off_for_long_does_not_bring_a_deleted_document_back() {
+    let mut cluster = Cluster::new(&[0; 3], 1);
+    cluster.run(0, "JSON.SET k $ {}");
+    cluster.split(&[0]);
+    cluster.run(0, &format!("JSON.SET k $.a {}", json!(["x".repeat(10_000)])));
+    cluster.run(1, "DEL k");
+    cluster.pass(30 * crate::cluster::GRACE_MS);
+    heal(&mut cluster);
+    assert_eq!([0, 1, 2].map(|node| cluster.run(node, "EXISTS k").reply.concat()), ["0"; 3]);
+}
+
+/// A device, and its connection to a node.
+struct Phone {
+    device: Device<Memory>,
+    storage: Memory,
+    link: Option<(usize, Subscription)>,
+    up: VecDeque<Vec<u8>>,
+    down: VecDeque<Vec<u8>>,
+}
+
+impl Phone {
+    fn open(storage: Memory, seed: u64) -> Self {
+        let mut random = fastrand::Rng::with_seed(seed);
+        let (skew_ms, secret) = (random.u64(..100_000), move || Ok(random.u128(..).to_le_bytes()));
+        let device =
+            Device::open(storage.clone(), move || crate::cluster::START_MS + skew_ms - 50_000, secret).unwrap();
+        Self { device, storage, link: None, up: VecDeque::new(), down: VecDeque::new() }
+    }
+
+    /// Drops whatever is on its way.
+    fn connect(&mut self, node: usize) {
+        self.device.connect(b"k");
+        (self.link, self.up, self.down) = (Some((node, Subscription::default())), VecDeque::new(), VecDeque::new());
+    }
+
+    /// Lets the node handle the device's next message, or else pull.
+    fn serve(&mut self, cluster: &mut Cluster) {
+        self.up.extend(self.device.poll());
+        let Some((node, subscription)) = &mut self.link else { return };
+        let mut ask = |subscription: &mut Subscription, is_push, request| {
+            let answer = cluster.for_device(*node, is_push, request);
+            self.down.extend(
+                subscription.answered(&answer.unwrap_or_else(|why| ProblemKind::Unavailable.because(why).to_answer())),
+            );
+        };
+        if let Some(message) = self.up.pop_front() {
+            match Opening::of(&message).unwrap() {
+                Some(Opening::Open(_, opened)) => *subscription = opened,
+                _ => {
+                    if let Task::Push(push) = subscription.receive(&message).unwrap() {
+                        ask(subscription, true, push);
+                    }
+                }
+            }
+        }
+        let pull = subscription.pull();
+        ask(subscription, false, pull);
+    }
+
+    fn sync(&mut self, cluster: &mut Cluster, node: usize) {
+        self.connect(node);
+        for _ in 0..40 {
+            self.serve(cluster);
+            self.down.drain(..).for_each(|message| self.device.receive(&message));
+            if self.device.status() == Status::Synced {
+                break;
+            }
+        }
+    }
+}
+
+/// Returns the numbers in the log, once each if no edit was applied twice.
+fn logged(value: &Value) -> Vec<u64> {
+    let mut all: Vec<u64> = value["log"].as_array().into_iter().flatten().filter_map(Value::as_u64).collect();
+    all.sort_unstable();
+    all
+}
+
+/// Makes an edit of any kind, and perhaps undoes it. A node must accept them all.
+fn edit_anything(device: &mut Device<Memory>, random: &mut fastrand::Rng) {
+    let [one, other] = [random.usize(..3), random.usize(..3)];
+    let is_made = device.edit(|doc| {
+        let mut place = doc.key("any");
+        let mut place = place.key(["x", "y"][one % 2]);
+        match random.u8(..8) {
+            0 => place.text().splice(crdt::Unit::Char, one.min(other)..other, "ab"),
+            1 => place.text().push("cde"),
+            2 => place.array().insert(other)?.set(json!({"k": [one]})),
+            3 => place.array().move_to(one, other),
+            4 => place.index(other)?.key("k").array().push()?.set_text("t"),
+            5 => place.array().remove(other),
+            6 => place.add_float(0.5),
+            _ => place.set(json!([1, "s", {}])),
+        }
+    });
+    if is_made.is_ok() && random.u8(..3) == 0 {
+        device.undo().unwrap();
+    }
+}
+
+fn simulate(seed: u64) {
+    let mut random = fastrand::Rng::with_seed(seed);
+    let (size, deletes) = (random.usize(3..6), seed % 4 == 0);
+    let mut cluster = Cluster::new(&vec![0; size], 1);
+    let mut phones: Vec<Phone> = (0..3).map(|_| Phone::open(Memory::default(), random.u64(..))).collect();
+    let (mut edits, mut made) = (Vec::new(), vec![Vec::new(); phones.len()]);
+    for step in 0..300 {
+        let (which, node) = (random.usize(..phones.len()), random.usize(..size));
+        let phone = &mut phones[which];
+        match random.u8(..100) {
+            0..15 => {
+                // A large value makes a snapshot, and the largest pushes all changes out of the histories.
+                let padding = "x".repeat([0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 5_000, 5_000, 300_000][random.usize(..13)]);
+                let edit = phone.device.edit(|doc| {
+                    doc.key("padding").set(padding)?;
+                    doc.key("log").array().push()?.set(step).and(doc.key("count").add(1))
+                });
+                edit.unwrap();
+                edits.push(step);
+                made[which].push(step);
+            }
+            15..25 if cluster.run(node, &format!("JSON.ARRAPPEND k .log {step}")).reply[0].parse::<u64>().is_ok() => {
+                assert!(!cluster.run(node, "JSON.NUMINCRBY k .count 1").reply[0].starts_with('-'));
+                edits.push(step);
+            }
+            25..33 => edit_anything(&mut phone.device, &mut random),
+            33..58 => phone.serve(&mut cluster),
+            58..85 => phone.down.pop_front().into_iter().for_each(|message| phone.device.receive(&message)),
+            85..92 => phone.connect(node),
+            92..94 => *phone = Phone::open(phone.storage.clone(), random.u64(..)),
+            94..96 => cluster.split(&[node, random.usize(..size)]),
+            96..98 => cluster.split(&[]),
+            98 => cluster.restart(node),
+            _ => drop(cluster.pass(300)),
+        }
+        // What is confirmed is on a majority of the owners, so every majority has it.
+        if phones[which].device.status() == Status::Synced && cluster.owners(node).len() > 1 && random.u8(..4) == 0 {
+            let stored = logged(&value(&mut cluster, node));
+            assert!(made[which].iter().all(|edit| stored.contains(edit)), "seed {seed}, step {step}");
+        }
+    }
+    heal(&mut cluster);
+    if deletes {
+        phones.iter_mut().for_each(|phone| phone.sync(&mut cluster, 0));
+        phones.iter_mut().for_each(|phone| phone.device.edit(|doc| doc.key("late").set(true)).unwrap());
+        cluster.run(0, "DEL k");
+    }
+    for _ in 0..3 {
+        phones.iter_mut().for_each(|phone| phone.sync(&mut cluster, random.usize(..size)));
+    }
+    let stored = value(&mut cluster, 0);
+    if deletes {
+        assert!(stored.is_null() && phones.iter().all(|phone| phone.device.status() == Status::Deleted), "seed {seed}");
+        return;
+    }
+    assert_eq!((logged(&stored), &stored["count"]), (edits.clone(), &json!(edits.len())), "seed {seed}");
+    for phone in &phones {
+        assert_eq!(phone.device.status(), Status::Synced, "seed {seed}");
+        assert!(phone.device.to_value() == stored, "seed {seed}");
+    }
+}
+
+#[test]
+fn no_edit_of_a_device_is_lost_or_applied_twice() {
+    let first = number("DOTTED_FIRST_SEED", 0);
+    (first..first + number("DOTTED_SEEDS", 1_000) / 10).for_each(simulate);
+}

@@ -1,0 +1,303 @@
+//! The sync endpoint, with the Rust client and with the npm package.
+
+use std::io::{Read as _, Write as _};
+use std::net::TcpStream;
+use std::path::Path;
+use std::process::Command;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::{Duration, Instant};
+
+use client::{Client, DeviceError, Document, Event, Options, ProblemKind, Status, json};
+use tokio_tungstenite::tungstenite::{self, ClientRequestBuilder, Message, WebSocket};
+
+use crate::support::{Process, dotted, in_memory, refused, said, three_free_ports};
+
+const PATIENCE: Duration = Duration::from_secs(30);
+const HTTP: [&str; 2] = ["--http", "127.0.0.1:0"];
+const SECRET: &str = "0123456789abcdef0123456789abcdef";
+
+fn url(node: &Process) -> String {
+    format!("ws://{}/sync", node.client().info("http_address"))
+}
+
+#[track_caller]
+fn until(holds: impl Fn() -> bool) {
+    let deadline = Instant::now() + PATIENCE;
+    while !holds() {
+        assert!(Instant::now() < deadline);
+        std::thread::sleep(Duration::from_millis(10));
+    }
+}
+
+fn open(directory: &Path, options: Options, key: &str) -> (Client, Document) {
+    let client = Client::open(directory, options).unwrap();
+    let document = client.document(key).unwrap();
+    (client, document)
+}
+
+#[track_caller]
+fn until_failed(document: &Document, kind: ProblemKind) {
+    until(|| matches!(document.status(), Status::Failed(problem) if problem.kind == kind));
+}
+
+fn cluster<const N: usize>(data: &Path, names: [&str; N], more: &[&str]) -> [Process; N] {
+    let mut seed = String::new();
+    let nodes = names.map(|name| {
+        let join = if seed.is_empty() { vec![] } else { vec!["--join", &seed] };
+        let node =
+            Process::serve(&data.join(name), &[&HTTP[..], &["--name", name, "--workers", "1"], more, &join].concat());
+        seed = node.peer_address();
+        node
+    });
+    for node in &nodes {
+        let has = |shown: &str, what: &str| shown.matches(what).count() == N;
+        node.client().until("DOT.LAYOUT SHOW", |it| has(it, "alive\n1") && has(it, "filling\n0\ngiving-away\n0"));
+    }
+    nodes
+}
+
+#[test]
+fn devices_that_created_a_key_offline_merge_with_redis_and_fail_over() {
+    let data = tempfile::tempdir().unwrap();
+    let [mut a, mut b, c] = cluster(data.path(), ["a", "b", "c"], &[]);
+    let (ann, hers) = open(&data.path().join("ann"), Options::new([&a, &b, &c].map(url)).offline(), "list");
+    let (bob, his) = open(&data.path().join("bob"), Options::new([url(&c)]).offline(), "list");
+    for (document, item) in [(&hers, "milk"), (&his, "tea")] {
+        document.edit(|list| list.key(item).set(true).and(list.key("n").add(1))).unwrap();
+    }
+    drop((bob, his));
+    let (_bob, his) = open(&data.path().join("bob"), Options::new([url(&c)]), "list");
+    assert_eq!((hers.status(), ann.keys().unwrap()), (Status::Offline, vec!["list".to_owned()]));
+    ann.set_online(true);
+    [&hers, &his].iter().for_each(|document| document.wait_synced(PATIENCE).unwrap());
+    assert_eq!(c.client().run("JSON.GET list"), r#"{"milk":true,"n":2,"tea":true}"#);
+    until(|| hers.value() == his.value());
+
+    let events = hers.subscribe();
+    a.kill();
+    c.client().until("JSON.SET list $.n 10", |reply| reply == "OK");
+    until(|| hers.value()["n"] == 10);
+    assert!(
+        events
+            .try_iter()
+            .any(|it| matches!(it, Event::Changed(change) if !change.is_local && change.path[0].to_string() == "n"))
+    );
+
+    b.kill();
+    his.edit(|list| list.key("n").add(1)).unwrap();
+    until_failed(&his, ProblemKind::Unavailable);
+    let _b = Process::serve(&data.path().join("b"), &["--join", &c.peer_address()]);
+    his.wait_synced(PATIENCE).unwrap();
+    until(|| hers.value()["n"] == 11);
+}
+
+#[test]
+fn changes_and_presence_reach_devices_at_nodes_that_do_not_own_the_key() {
+    let data = tempfile::tempdir().unwrap();
+    let nodes = cluster(data.path(), ["a", "b", "c"], &["--replicas", "1"]);
+    let mut devices = Vec::from([0, 1, 2].map(|at| {
+        let (client, document) = open(&data.path().join(at.to_string()), Options::new([url(&nodes[at])]), "k");
+        document.set_presence(&json!(at)).unwrap();
+        document.wait_synced(PATIENCE).unwrap();
+        (client, document)
+    }));
+    for round in 1..=3 {
+        devices[round - 1].1.edit(|count| count.add(1)).unwrap();
+        until(|| devices.iter().all(|(_, document)| document.value() == round && document.peers().len() == 2));
+    }
+    assert_eq!(devices[0].1.set_presence(&json!("x".repeat(3_000))), Err(DeviceError::PresenceTooLarge));
+    devices.remove(0).0.close("k");
+    until(|| devices[0].1.peers().values().map(|peer| &peer.state).eq([&json!(2)]));
+}
+
+#[test]
+fn a_device_that_returns_to_a_deleted_document_is_told_so_and_a_backup_revives_it() {
+    let (data, node) = (tempfile::tempdir().unwrap(), in_memory(&HTTP));
+    let (mut redis, backup) = (node.client(), data.path().join("backup"));
+    let (client, document) = open(data.path(), Options::new([url(&node)]), "k");
+    document.edit(|doc| doc.key("old").set(1)).unwrap();
+    document.wait_synced(PATIENCE).unwrap();
+    said(&dotted(&["backup", "--node", &node.address, backup.to_str().unwrap()]));
+    client.set_online(false);
+    until(|| document.status() == Status::Offline);
+    document.edit(|doc| doc.key("offline").set(1)).unwrap();
+    redis.run("DEL k");
+    client.set_online(true);
+    assert_eq!(document.wait_synced(PATIENCE), Err(Status::Deleted));
+    assert_eq!((document.edit(|doc| doc.set(1)), redis.run("EXISTS k")), (Err(DeviceError::Deleted), "0".to_owned()));
+
+    said(&dotted(&["restore", "--node", &node.address, backup.to_str().unwrap()]));
+    redis.until("JSON.GET k", |value| value == r#"{"offline":1,"old":1}"#);
+
+    redis.run_all("DEL k; JSON.SET k $ [1]");
+    until(|| document.status() == Status::Deleted);
+    document.reset().unwrap();
+    until(|| document.value() == json!([1]));
+    redis.run("PEXPIRE k 1");
+    until(|| document.status() == Status::Deleted);
+    redis.run("SET k text");
+    document.reset().unwrap();
+    until_failed(&document, ProblemKind::WrongType);
+}
+
+#[test]
+fn an_edit_over_the_limit_is_kept_until_another_makes_room() {
+    let (data, node) =
+        (tempfile::tempdir().unwrap(), in_memory(&[&HTTP[..], &["--max-document-bytes", "10kb"]].concat()));
+    let (_client, document) = open(data.path(), Options::new([url(&node)]), "k");
+    for (key, bytes) in [("fits", 6_000), ("too much together", 6_000), ("too much alone", 20_000)] {
+        document.edit(|doc| doc.key(key).set("x".repeat(bytes))).unwrap();
+        if key != "fits" {
+            until_failed(&document, ProblemKind::TooLarge);
+            assert_eq!(node.client().run("JSON.OBJKEYS k"), "fits");
+            document.edit(|doc| doc.remove(key)).unwrap();
+        }
+        document.wait_synced(PATIENCE).unwrap();
+    }
+}
+
+fn token(keys: &Path, flags: &[&str]) -> String {
+    said(&dotted(&[&["token", "--sync-keys", keys.to_str().unwrap()], flags].concat())).trim().to_owned()
+}
+
+fn connect(url: &str, token: Option<&str>, origin: Option<&str>) -> Result<WebSocket<TcpStream>, String> {
+    let mut request = ClientRequestBuilder::new(url.parse().unwrap()).with_sub_protocol("dotted.v1");
+    request = token.into_iter().fold(request, |it, token| it.with_sub_protocol(format!("bearer.{token}")));
+    request = origin.into_iter().fold(request, |it, origin| it.with_header("origin", origin));
+    let stream = TcpStream::connect(&url[5..url.len() - 5]).unwrap();
+    stream.set_read_timeout(Some(PATIENCE)).unwrap();
+    tungstenite::client(request, stream).map(|(socket, _)| socket).map_err(|why| why.to_string())
+}
+
+/// Opens the key `k`, and returns the reason if the node closes the connection instead.
+fn refusal(mut socket: WebSocket<TcpStream>) -> String {
+    socket.send(Message::binary(b"\x01\0\0\x01k\0\0".to_vec())).unwrap();
+    if let Message::Close(frame) = socket.read().unwrap() { frame.unwrap().reason.to_string() } else { String::new() }
+}
+
+#[test]
+fn a_token_grants_prefixes_until_it_expires() {
+    let data = tempfile::tempdir().unwrap();
+    let [keys, other] = [("keys", SECRET.to_owned()), ("other", SECRET.to_uppercase())].map(|(name, secret)| {
+        std::fs::write(data.path().join(name), format!("\u{feff}{secret}\r\n")).unwrap();
+        data.path().join(name)
+    });
+    let node = in_memory(&[&HTTP[..], &["--sync-keys", keys.to_str().unwrap()]].concat());
+    node.client().run_all("JSON.SET news:1 $ 1; JSON.SET bob:1 $ 1");
+    let (file, asked) = (keys.clone(), std::sync::Arc::new(AtomicUsize::new(0)));
+    let counter = std::sync::Arc::clone(&asked);
+    let options = Options::new([url(&node)]).token(move || {
+        counter.fetch_add(1, Ordering::Relaxed);
+        Ok(token(&file, &["--read", "news:", "--write", "ann:", "--ttl", "3"]))
+    });
+    let (client, own) = open(&data.path().join("ann"), options, "ann:1");
+    let [news, foreign] = ["news:1", "bob:1"].map(|key| client.document(key).unwrap());
+    until_failed(&foreign, ProblemKind::Forbidden);
+    until(|| news.value() == 1);
+    news.edit(|doc| doc.set(2)).unwrap();
+    until_failed(&news, ProblemKind::Forbidden);
+    until(|| asked.load(Ordering::Relaxed) > 1);
+    own.edit(|doc| doc.set(2)).unwrap();
+    own.wait_synced(PATIENCE).unwrap();
+    assert_eq!((foreign.value(), node.client().run("JSON.MGET ann:1 news:1 .")), (json!(null), "2\n1".to_owned()));
+
+    let reason = |token: Option<&str>| refusal(connect(&url(&node), token, Some("https://app.example")).unwrap());
+    let good = token(&keys, &["--read", "k"]);
+    let unsigned = format!("eyJhbGciOiJub25lIn0.{}.", good.split('.').nth(1).unwrap());
+    assert_eq!(reason(Some(&good)), "");
+    assert_eq!(reason(None), "this node needs a token");
+    assert_eq!(reason(Some(&unsigned)), "the token is not a signed JWT");
+    assert_eq!(reason(Some(&token(&other, &["--read", "k"]))), "none of this node's keys has signed the token");
+    assert_eq!(reason(Some(&token(&keys, &["--read", "k", "--ttl", "0"]))), "the token has expired");
+
+    std::fs::write(&keys, r#"{"keys": [{"kty": "oct", "k": "MDEyMzQ1Njc4OUFCQ0RFRjAxMjM0NTY3ODlBQkNERUY"}]}"#).unwrap();
+    node.signal("HUP");
+    node.until_logged("reloaded the sync keys");
+    assert_eq!(reason(Some(&token(&other, &["--read", "k"]))), "");
+    for (text, why) in [
+        ("short", "at least 32 bytes"),
+        ("-----BEGIN PUBLIC KEY-----\nMFkwEwYHKoZIzj0CAQYI", "expected a JWK set"),
+        ("{\"keys\": []}", "no key"),
+    ] {
+        std::fs::write(&keys, text).unwrap();
+        assert!(refused(&dotted(&["token", "--sync-keys", keys.to_str().unwrap(), "--read", "k"])).contains(why));
+    }
+}
+
+#[test]
+fn without_keys_only_local_pages_of_a_node_without_a_password_may_sync() {
+    let node = in_memory(&HTTP);
+    let at = url(&node);
+    for (origin, is_allowed) in
+        [("http://localhost:5173", true), ("http://[::1]", true), ("https://localhost.example", false), ("null", false)]
+    {
+        assert_eq!(
+            connect(&at, None, Some(origin)).map(refusal).map_err(|why| why.contains("403")),
+            if is_allowed { Ok(String::new()) } else { Err(true) }
+        );
+    }
+    node.client().run("CONFIG SET requirepass secret");
+    assert!(refusal(connect(&at, None, None).unwrap()).contains("--sync-keys"));
+    let listed = in_memory(&[&HTTP[..], &["--sync-origins", "https://app.example/"]].concat());
+    let allows = |origin| connect(&url(&listed), None, Some(origin)).is_ok();
+    assert_eq!(["https://app.example", "http://localhost"].map(allows), [true, false]);
+    let mut plain = TcpStream::connect(listed.client().info("http_address")).unwrap();
+    plain.write_all(b"GET /sync HTTP/1.0\r\n\r\n").unwrap();
+    let mut response = String::new();
+    plain.read_to_string(&mut response).unwrap();
+    assert!(response.contains(" 426 "), "{response}");
+}
+
+#[test]
+fn bad_messages_get_errors_and_limits_hold() {
+    let node = in_memory(&[&HTTP[..], &["--max-document-bytes", "1kb", "--sync-rate", "100000"]].concat());
+    let mut socket = connect(&url(&node), None, None).unwrap();
+    let mut problem = |messages: &[&[u8]]| {
+        messages.iter().for_each(|message| socket.send(Message::binary(message.to_vec())).unwrap());
+        let is_problem = |it: &Message| it.is_close() || it.clone().into_data().get(2) == Some(&5);
+        String::from_utf8_lossy(
+            &std::iter::repeat_with(|| socket.read().unwrap()).find(is_problem).unwrap().into_data(),
+        )
+        .into_owned()
+    };
+    assert!(problem(&[b"\x01\0\x03"]).contains("not open"));
+    assert!(problem(&[b"\x01\0\0\x01k\0\0", b"\x01\0\x04damaged"]).contains("cannot decode"));
+    assert!(problem(&[b"\x01\0\x04"]).contains("must create"));
+    assert!(problem(&[b"\x01\0\x08{"]).contains("must be JSON"));
+    assert!(problem(&[&[b"\x01\0\x08", &[b'1'; 3_000][..]].concat()]).contains("presence is limited"));
+    let opens: Vec<Vec<u8>> =
+        (1..=1_001_u16).map(|handle| [&handle.to_le_bytes()[..], b"\0\x01k\0\0"].concat()).collect();
+    assert!(problem(&opens.iter().map(Vec::as_slice).collect::<Vec<_>>()).contains("1000 documents"));
+    assert_eq!(node.client().run("DBSIZE"), "0");
+
+    let mut socket = connect(&url(&node), None, None).unwrap();
+    socket.get_mut().write_all(b"\x82\xff\0\0\0\0\x40\0\0\0mask").unwrap();
+    assert!(socket.read().unwrap().to_string().contains("a message is limited"));
+
+    // At one message a second, the node cannot have read all of these when it answers the first.
+    node.client().run("CONFIG SET sync-rate 1");
+    let mut socket = connect(&url(&node), None, None).unwrap();
+    (0..100).for_each(|_| socket.send(Message::binary(b"\x01\0\x03".to_vec())).unwrap());
+    socket.get_ref().set_read_timeout(Some(Duration::from_millis(300))).unwrap();
+    assert!(std::iter::from_fn(|| socket.read().ok()).count() < 50);
+}
+
+fn in_package(program: &str) -> Command {
+    let mut command = Command::new("timeout");
+    command.args(["180", program]).current_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/../js"));
+    command
+}
+
+#[test]
+#[ignore = "needs `cargo xtask js`"]
+fn the_npm_package_works_in_node() {
+    let node = in_memory(&HTTP);
+    said(&in_package("node").args(["--test", "test/node.js"]).env("DOTTED_SYNC", url(&node)).output().unwrap());
+}
+
+#[test]
+#[ignore = "needs `cargo xtask js`, Chromium and playwright"]
+fn the_shopping_list_converges_in_two_browsers_and_two_tabs() {
+    let port = three_free_ports().to_string();
+    said(&in_package("python3").args(["test/shopping.py", env!("CARGO_BIN_EXE_dotted"), &port]).output().unwrap());
+}

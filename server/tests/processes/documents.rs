@@ -1,0 +1,160 @@
+//! JSON documents through Redis commands.
+
+use crate::support::{Client, Process, dotted, in_memory, said, three_nodes, until_well};
+
+/// Runs lines of `command => reply`. Words end at spaces, and an expected reply that ends in `..` is a prefix.
+fn check(client: &mut Client, script: &str) {
+    for (command, expected) in script.lines().filter_map(|line| line.trim().split_once(" =>")) {
+        let reply = client.call(&command.split(' ').collect::<Vec<_>>()).replace('\n', " ").replace("(nil)", "nil");
+        match expected.trim().strip_suffix("..") {
+            Some(start) => assert!(reply.starts_with(start), "{command}: {reply}"),
+            None => assert_eq!(reply.trim(), expected.trim(), "{command}"),
+        }
+    }
+}
+
+#[test]
+fn commands_reply_as_those_of_redis_json() {
+    let node = in_memory(&["--max-document-bytes", "20kb"]);
+    let script = r#"
+        JSON.SET d $.a 1 => ERR new objects must be created at the root
+        JSON.SET d $ {} XX => nil
+        JSON.SET d $ {"a":1,"b":{"a":2.5,"s":"x"},"l":[1,2,3],"t":true,"my-key":null} NX => OK
+        JSON.SET d $ {} NX => nil
+        TYPE d => ReJSON-RL
+        GET d => WRONGTYPE..
+        JSON.GET d => {"a":1,"b":{"a":2.5,"s":"x"},"l":[1,2,3],"my-key":null,"t":true}
+        JSON.GET d $..a => [1,2.5]
+        JSON.GET d b.a => 2.5
+        JSON.GET d .a $.l[-1] => {".a":[1],"$.l[-1]":[3]}
+        JSON.GET d $.l[?(@>1)] => [2,3]
+        JSON.GET d $["my-key"] => [null]
+        JSON.GET d INDENT _ NEWLINE | SPACE ~ .b => {|_"a":~2.5,|_"s":~"x"|}
+        JSON.GET d .nothing => ERR Path '$.nothing' does not exist
+        JSON.GET d $.l[ => ERR invalid JSONPath..
+        JSON.GET d $[?(((((((@))))))) => ERR a path with wildcards or filters is limited..
+        JSON.SET d $.x.y 1 => nil
+        JSON.SET d $.l[7] 1 => ERR array index out of range
+        JSON.SET d $.x { => ERR invalid JSON..
+        JSON.TYPE d $.* => integer object array null boolean
+        JSON.NUMINCRBY d $..a 2 => [3,4.5]
+        JSON.NUMINCRBY d .a 0.5 => 3.5
+        JSON.NUMMULTBY d $.b.* 2 => [9.0,null]
+        JSON.NUMINCRBY d .t 1 => ERR Path '$.t' does not exist or not a number
+        JSON.TOGGLE d $.t => 0
+        JSON.TOGGLE d .t => true
+        JSON.STRAPPEND d $.b.s "é" => 3
+        JSON.STRLEN d .b.s => 3
+        JSON.STRLEN d .a => WRONGTYPE wrong type of path value - expected string but found number
+        JSON.ARRAPPEND d $.l 4 [5] => 5
+        JSON.ARRINSERT d .l -1 "i" => 6
+        JSON.ARRINSERT d .l 9 0 => ERR index out of bounds
+        JSON.ARRINDEX d .l [5] => 5
+        JSON.ARRINDEX d .l 1 1 => -1
+        JSON.ARRPOP d .l => [5]
+        JSON.ARRPOP d $.l 0 => 1
+        JSON.ARRTRIM d .l 1 -2 => 2
+        JSON.GET d .l => [3,4]
+        JSON.ARRLEN d $.l => 2
+        JSON.OBJKEYS d .b => a s
+        JSON.OBJLEN d => 5
+        JSON.MERGE d $ {"b":{"a":null,"n":{"gone":null,"k":1}},"t":null} => OK
+        JSON.GET d .b => {"n":{"k":1},"s":"xé"}
+        JSON.CLEAR d $.* => 3
+        JSON.GET d => {"a":0,"b":{},"l":[],"my-key":null}
+        JSON.SET d $.l [0,1,[2],3] => OK
+        JSON.DEL d $.l[0,2,3] => 3
+        JSON.GET d .l => [1]
+        JSON.SET f $ 0.30000000000000004 => OK
+        JSON.MGET d f none . => {"a":0,"b":{},"l":[1],"my-key":null} 0.30000000000000004 nil
+        JSON.MSET d $.a 7 none $.a 8 => ERR new objects must be created at the root
+        JSON.GET d .a => 0
+        JSON.MSET d $.a 7 g $ [] => OK
+        EVAL redis.call('JSON.SET','d','.a','8');while(1)do;end 0 => ERR..
+        JSON.NUMINCRBY d .a 1 => 8
+        PEXPIRE d 100000 => 1
+        JSON.SET d $ {"a":1} => OK
+        PERSIST d => 1
+        COPY d e => 1
+        RENAME e h => OK
+        JSON.GET h => {"a":1}
+        JSON.DEL h => 1
+        JSON.DEL h => 0
+        JSON.ARRAPPEND h $ 1 => ERR could not perform this operation on a key that doesn't exist
+        SET s v => OK
+        JSON.SET s $ 1 => WRONGTYPE..
+        JSON.DEL s => WRONGTYPE..
+        SCAN 0 TYPE ReJSON-RL MATCH d COUNT 100000 => 0 d
+    "#;
+    let mut client = node.client();
+    client.run("CONFIG SET lua-time-limit 20");
+    check(&mut client, &script.replace("while(1)do;end", "while(1)do(tostring)(1)end"));
+    let (deep, long) = ("[".repeat(101) + &"]".repeat(101), format!("\"{}\"", "x".repeat(15_000)));
+    assert!(client.call(&["JSON.SET", "deep", "$", &deep]).starts_with("ERR a document nests at most 100"));
+    assert_eq!(client.call(&["JSON.SET", "d", "$.one", &long]), "OK");
+    assert!(client.call(&["JSON.SET", "d", "$.two", &long]).contains("max-document-bytes"));
+    assert_eq!(
+        client.run_all("JSON.OBJKEYS d; EXISTS deep; CONFIG SET max-document-bytes 1kb; JSON.DEL d one"),
+        "a one; 0; OK; 1"
+    );
+}
+
+#[test]
+fn many_edits_keep_a_document_small_and_survive_a_restart_and_a_backup() {
+    let data = tempfile::tempdir().unwrap();
+    let mut node = Process::serve(&data.path().join("a"), &["--durability", "interval"]);
+    let mut client = node.client();
+    client.call(&["JSON.SET", "d", "$", &format!(r#"{{"n":0,"s":"{}"}}"#, "x".repeat(50_000))]);
+    (1..=3_000).for_each(|n| assert_eq!(client.run("JSON.NUMINCRBY d n 1"), n.to_string()));
+    assert!(client.run("MEMORY USAGE d").parse::<u32>().unwrap() < 110_000);
+    assert!(client.run("DOT.EXPLAIN d").matches("part ").count() < 48);
+    client.run("EXPIRE d 1000");
+    node.terminate();
+    node.wait();
+    let (node, other, file) = (Process::serve(&data.path().join("a"), &[]), in_memory(&[]), data.path().join("backup"));
+    said(&dotted(&["backup", "--node", &node.address, file.to_str().unwrap()]));
+    said(&dotted(&["restore", "--node", &other.address, file.to_str().unwrap()]));
+    for node in [node, other] {
+        assert_eq!(node.client().run_all("JSON.NUMINCRBY d n 1; JSON.STRLEN d s; PERSIST d"), "3001; 50000; 1");
+    }
+}
+
+#[test]
+fn documents_notify_and_expire() {
+    let node = in_memory(&["--notify-keyspace-events", "Kdgx"]);
+    let (mut client, mut listener) = (node.client(), node.client());
+    listener.run("SUBSCRIBE __keyspace@0__:d");
+    client.run_all("JSON.SET d $ []; JSON.ARRAPPEND d $ 1; JSON.DEL d $.none; JSON.DEL d; JSON.SET d $ 1; PEXPIRE d 1");
+    for event in ["json.set", "json.arrappend", "json.del", "del", "json.set", "expire", "expired"] {
+        assert_eq!(listener.receive_text().lines().last(), Some(event));
+    }
+    assert_eq!(client.run_all("JSON.MERGE d $ {}; JSON.GET d; TTL d"), "OK; {}; -1");
+}
+
+#[test]
+fn concurrent_edits_merge_and_conflicts_are_resolved_by_path() {
+    let data = tempfile::tempdir().unwrap();
+    let [a, b, c] = three_nodes(data.path());
+    let (mut left, mut right) = (a.client(), b.client());
+    check(&mut left, r#"DOT.WITH W 3 JSON.SET d $ {"n":0,"l":[],"who":"nobody"} => OK"#);
+    left.run("DOT.FAULT CUT a");
+    left.until("DOT.LAYOUT SHOW", |shown| shown.matches("alive\n1").count() == 1);
+    right.until("DOT.LAYOUT SHOW", |shown| shown.matches("alive\n1").count() == 2);
+    for (client, name) in [(&mut left, "ann"), (&mut right, "bob")] {
+        check(
+            client,
+            &format!("JSON.NUMINCRBY d n 1.5 => 1.5\nJSON.ARRAPPEND d l 1 => 1\nJSON.SET d who \"{name}\" => OK"),
+        );
+    }
+    left.run("DOT.FAULT HEAL");
+    until_well(&[&a, &b, &c]);
+    let script = r#"
+        JSON.GET d => {"l":[1,1],"n":3,"who":"bob"}
+        DOT.GET d => context nil siblings value "bob" path $.who value "ann" path $.who
+        DOT.GET d PATH $.n => context nil siblings value 3 path $.n
+        DOT.RESOLVE d PICK 3 PATH $.who => ERR PICK takes a number from 1 to 2..
+        DOT.RESOLVE d PICK 2 PATH $.who => nil 1
+        DOT.GET d PATH who => context nil siblings value "ann" path $.who
+    "#;
+    check(&mut c.client(), script);
+}
