@@ -1,4 +1,5 @@
-//! A property-test harness that checks the CRDT laws for any data type.
+//! A property-test harness for types that are built on dot stores, and for others that have both states and deltas
+//! ([`Subject`]). The crate `laws` tests any type, also one that has only operations, and in any language.
 //!
 //! You provide the type, its commands and, optionally, a specification: the expected value as a function of the visible
 //! events. The harness runs replicas through random schedules and through all short ones. Schedules contain edits,
@@ -259,6 +260,16 @@ pub fn find<T: Subject>(mode: Mode, runs: u64) -> Option<Failure<T>> {
     }
     let runs = number("CRDT_LAWS_RUNS").unwrap_or(runs);
     (0..runs).find_map(|seed| try_seed(mode, seed)).or_else(|| exhaustive::find(mode))
+}
+
+/// Runs only these steps of a failure, as a regression test.
+///
+/// # Panics
+/// If a law is still violated, with the diagram as the message.
+pub fn replay<T: Subject>(mode: Mode, steps: impl Into<Vec<Step<T::Command>>>) {
+    if let Some(failure) = run::run::<T>(mode, steps.into()) {
+        panic!("{failure}");
+    }
 }
 
 /// Reads a number from an environment variable.

@@ -151,6 +151,22 @@ fn a_keystroke_is_small_and_catching_up_costs_what_was_missed() {
 }
 
 #[test]
+fn a_patch_is_refused_by_a_node_that_is_behind_the_digest() {
+    let (mut node, mut writer) = (Node::default(), device(1));
+    writer.edit(|doc| doc.key("first").set(1)).unwrap();
+    let mut subscription = node.sync(&mut writer).0;
+    writer.edit(|doc| doc.key("large").set("x".repeat(300_000))).unwrap();
+    for message in writer.poll() {
+        node.receive(&mut subscription, &message).iter().for_each(|it| writer.receive(it));
+    }
+    let mut behind = Node::default();
+    behind.carry(&mut writer, &mut subscription);
+    assert!(
+        behind.parts.is_empty() && matches!(writer.status(), Status::Failed(it) if it.kind == ProblemKind::Missing)
+    );
+}
+
+#[test]
 fn a_node_whose_edit_was_rolled_back_goes_on_as_another_actor() {
     let (mut node, mut author, mut witness) = (Node::default(), Author::default(), device(1));
     let mut add = |node: &mut Node, amount| {

@@ -20,7 +20,8 @@ expect.set_options(timeout=30_000)
 
 
 def redis(node, *words):
-    return subprocess.run(["redis-cli", "-p", str(port + node), *words], capture_output=True, text=True).stdout.strip()
+    done = subprocess.run(["redis-cli", "-p", str(port + node), *words], capture_output=True, text=True, check=False)
+    return done.stdout.strip()
 
 
 def add(page, name):

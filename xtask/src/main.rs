@@ -57,9 +57,12 @@ fn lint() -> Outcome {
     run(&mut command("cargo clippy --workspace --all-targets --all-features -- -D warnings"))?;
     run(&mut command("cargo check -p causal --no-default-features"))?;
     run(&mut command("cargo check -p crdt --no-default-features"))?;
+    run(&mut command("cargo check -p laws --no-default-features"))?;
     run(&mut command("cargo build --manifest-path causal/tests/no_std/Cargo.toml --target-dir target/no_std"))?;
     run(command("cargo doc --workspace --no-deps --all-features").env("RUSTDOCFLAGS", "-D warnings"))?;
     run(&mut command("python3 causal/format/reference.py --check"))?;
+    run(&mut command("ruff check --no-cache ."))?;
+    run(&mut command("mypy --strict --cache-dir target/mypy laws/adapters/laws.py"))?;
     js::compile("--noEmit")?;
     run(&mut command("eslint --max-warnings 0 --config xtask/eslint.config.js ."))?;
     run(&mut command("rubocop --lint --disable-pending-cops server/tests"))

@@ -11,9 +11,10 @@ use std::time::Duration;
 use crate::shell::{Outcome, command, in_root, run};
 
 /// Each crate's folder, its name, and the name of its package.
-const CRATES: [(&str, &str, &str); 6] = [
+const CRATES: [(&str, &str, &str); 7] = [
     ("causal", "causal", "dotted-causal"),
     ("crdt/derive", "crdt-derive", "dotted-crdt-derive"),
+    ("laws", "laws", "dotted-laws"),
     ("crdt", "crdt", "dotted-crdt"),
     ("client", "client", "dotted-client"),
     ("replica", "replica", "dotted-replica"),
@@ -51,7 +52,8 @@ pub(crate) fn package() -> Outcome {
     for (folder, name, package) in CRATES {
         let (from, to) = (in_root(folder), stage.join(folder));
         fs::create_dir_all(&to)?;
-        let own = ["src", "build.rs", "README.md", "FORMAT.md"].map(|file| from.join(file));
+        let own = ["src", "build.rs", "README.md", "FORMAT.md", "TUTORIAL.md", "PROTOCOL.md", "adapters"]
+            .map(|file| from.join(file));
         let shared = ["README.md", "LICENSE-MIT", "LICENSE-APACHE"].map(in_root);
         // A crate's own README replaces the project's.
         run(command("cp").args(shared).arg(&to))?;

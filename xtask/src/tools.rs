@@ -11,7 +11,8 @@ const RELEASE: &str = "617f1f0";
 /// Installs the linters of the scripts.
 pub(crate) fn install_linters() -> Outcome {
     apt(&[("python3 --version", "python3"), ("npm --version", "npm"), ("rubocop --version", "rubocop")])?;
-    npm(&["eslint", "@eslint/js", "globals", "typescript-eslint", "typescript@5.9"])
+    npm(&["eslint", "@eslint/js", "globals", "typescript-eslint", "typescript@5.9"])?;
+    pip("ruff mypy")
 }
 
 /// Installs what the `#[ignore]` tests need, and builds the released commit.
@@ -22,15 +23,9 @@ pub(crate) fn install_for_tests() -> Outcome {
         ("ip -V", "iproute2"),
         ("ruby -rsidekiq -e0", "ruby-sidekiq"),
         ("npm --version", "npm"),
-        ("python3 -m ensurepip --version", "python3-venv"),
     ])?;
     npm(&["ioredis", "redis", "bull", "bullmq"])?;
-    if !in_root("target/tools/python").exists() {
-        run(&mut command("python3 -m venv target/tools/python"))?;
-    }
-    run(&mut command(
-        "pip install --quiet redis celery rq dramatiq huey limits django channels-redis schemathesis playwright pyyaml",
-    ))?;
+    pip("redis celery rq dramatiq huey limits django channels-redis schemathesis playwright pyyaml")?;
     if !succeeds("valkey-server --version") {
         run(command("micromamba create --quiet --yes --channel conda-forge valkey-server>=9 --prefix")
             .arg(in_root("target/tools/valkey")))
@@ -59,6 +54,14 @@ fn apt(probes: &[(&str, &str)]) -> Outcome {
     run(&mut command("apt-get update -qq"))
         .and_then(|()| run(command("apt-get install -y -qq --no-install-recommends").args(&missing)))
         .map_err(|why| format!("{why}\nInstall these as root, then run this again: {}", missing.join(" ")).into())
+}
+
+fn pip(packages: &str) -> Outcome {
+    apt(&[("python3 -m ensurepip --version", "python3-venv")])?;
+    if !in_root("target/tools/python").exists() {
+        run(&mut command("python3 -m venv target/tools/python"))?;
+    }
+    run(&mut command(&format!("pip install --quiet {packages}")))
 }
 
 fn npm(packages: &[&str]) -> Outcome {

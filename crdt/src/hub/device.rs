@@ -329,7 +329,7 @@ impl<T: Storage> Device<T> {
             (None, Some(digest)) => {
                 let mut patch = Vec::new();
                 self.durable.state().patch(&digest).write(&mut patch);
-                let (upload, limit) = (Up::Patch(own, &patch).to_bytes(), link.limit_bytes);
+                let (upload, limit) = (Up::Patch([stored.clone(), own], &patch).to_bytes(), link.limit_bytes);
                 let why = format!("edits of {} bytes exceed the limit of {limit} on a document", upload.len());
                 Some(upload).filter(|it| it.len() <= limit).ok_or(ProblemKind::TooLarge.because(why))?
             }

@@ -234,7 +234,12 @@ impl Hub {
                     self.accept(change, &request.actors, &mut part)?;
                 }
             }
-            Up::Patch(version, patch) => {
+            Up::Patch([base, _], _) if !base.beyond(&self.history.version).is_empty() => {
+                return Err(
+                    ProblemKind::Missing.because("the node lacks edits that the device has left out of its patch")
+                );
+            }
+            Up::Patch([_, version], patch) => {
                 uploaded = version.only(|actor| request.actors.contains(actor));
                 self.history.version.agrees(&uploaded)?;
                 is_jump = !uploaded.beyond(&self.history.version).is_empty();

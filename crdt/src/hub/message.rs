@@ -57,8 +57,8 @@ pub(super) enum Up<'m> {
     Prove(Secret),
     Create,
     Changes(Vec<Change>),
-    /// The device's own entries of its version, and an encoded patch.
-    Patch(Version, &'m [u8]),
+    /// The version of the digest that it answers, the device's own entries of its version, and an encoded patch.
+    Patch([Version; 2], &'m [u8]),
     Digest(&'m [u8]),
     AskDigest,
     Presence(&'m [u8]),
@@ -81,9 +81,9 @@ impl<'m> Up<'m> {
                 out.push(4);
                 changes.iter().for_each(|change| change.write(&mut out));
             }
-            Self::Patch(version, patch) => {
+            Self::Patch(versions, patch) => {
                 out.push(5);
-                version.write(&mut out);
+                versions.iter().for_each(|version| version.write(&mut out));
                 out.extend(*patch);
             }
             Self::Digest(digest) => out.extend([&[6], *digest].concat()),
@@ -101,7 +101,7 @@ impl<'m> Up<'m> {
             [2] => Self::Prove(from.array()?),
             [3] => Self::Create,
             [4] => Self::Changes(read_changes(from)?),
-            [5] => Self::Patch(Version::read(from)?, rest(from)?),
+            [5] => Self::Patch([Version::read(from)?, Version::read(from)?], rest(from)?),
             [6] => Self::Digest(rest(from)?),
             [7] => Self::AskDigest,
             [8] => Self::Presence(rest(from)?),

@@ -2,8 +2,13 @@
 
 use std::collections::BTreeSet;
 
+use ::laws::Row;
+
 use super::schedule::{Mode, REPLICAS, Step};
 use super::{Event, Site, Subject, Visible};
+
+/// What went wrong, and the deliveries that show it.
+type Divergence<C> = (String, Vec<Step<C>>);
 
 /// A schedule that violates a law.
 pub struct Failure<T: Subject> {
@@ -24,11 +29,7 @@ pub struct Failure<T: Subject> {
 /// One row of the diagram.
 #[derive(Clone, Debug)]
 pub(crate) struct Trace {
-    pub(crate) step: String,
-    /// The replica that changed, and the source of the update.
-    pub(crate) at: Option<usize>,
-    pub(crate) from: Option<usize>,
-    pub(crate) values: Vec<String>,
+    pub(crate) row: Row,
     pub(crate) live: Vec<BTreeSet<String>>,
 }
 
@@ -208,33 +209,43 @@ impl<T: Subject> World<T> {
         if read == expected { Ok(()) } else { Err(format!("reads {read:?} but should read {expected:?}")) }
     }
 
-    /// Delivers every event to every replica, as states, deltas and groups, and checks convergence.
-    pub(crate) fn quiesce(&self) -> Result<(), String> {
-        without_panic(|| self.try_quiesce())
+    /// Delivers every event to every replica, as states, deltas and groups, and checks convergence. A violation comes with
+    /// the deliveries that show it.
+    pub(crate) fn quiesce(&self) -> Result<(), Divergence<T::Command>> {
+        let mut deliveries = Vec::new();
+        without_panic(|| self.try_quiesce(&mut deliveries)).map_err(|law| (law, deliveries))
     }
 
-    fn try_quiesce(&self) -> Result<(), String> {
+    fn try_quiesce(&self, deliveries: &mut Vec<Step<T::Command>>) -> Result<(), String> {
+        let mut merges = |all: &[(usize, usize, usize)]| {
+            deliveries.clear();
+            deliveries.extend(all.iter().map(|&(to, from, ago)| Step::Merge { to, from, ago }));
+        };
         let join = |x: &T, y: &T| {
             let mut joined = x.clone();
             joined.merge(y);
             joined
         };
         let states: Vec<&T> = self.replicas.iter().map(|replica| &replica.state).collect();
-        for x in &states {
+        for (a, x) in states.iter().enumerate() {
+            merges(&[(a, a, 0)]);
             if !join(x, x).same(x) {
                 return Err("merge is not idempotent".to_owned());
             }
-            for y in &states {
+            for (b, y) in states.iter().enumerate() {
+                merges(&[(a, b, 0), (b, a, 1)]);
                 if !join(x, y).same(&join(y, x)) {
                     return Err("merge is not commutative".to_owned());
                 }
-                for z in &states {
+                for (c, z) in states.iter().enumerate() {
+                    merges(&[(a, b, 0), (a, c, 0), (b, c, 0), (b, a, 2)]);
                     if !join(&join(x, y), z).same(&join(x, &join(y, z))) {
                         return Err("merge is not associative".to_owned());
                     }
                 }
             }
         }
+        merges(&Vec::from_iter((1..states.len()).map(|from| (0, from, 0))));
         let mut all = self.replicas[0].clone();
         for other in &self.replicas[1..] {
             all.state.merge(&other.state);
@@ -249,6 +260,7 @@ impl<T: Subject> World<T> {
             let missing: Vec<usize> = (0..self.events.len()).filter(|id| !replica.visible.contains(id)).collect();
             let backwards = self.mode == Mode::Unordered && at % 2 == 1;
             let order: Vec<usize> = if backwards { missing.into_iter().rev().collect() } else { missing };
+            *deliveries = order.iter().map(|event| Step::Deliver { to: at, event: *event }).collect();
             let news: Vec<&T::Delta> = order.into_iter().map(|id| &self.deltas[id]).collect();
             let grouped = news.split_first().and_then(|(first, rest)| {
                 rest.iter().try_fold((*first).clone(), |group, delta| T::group(&group, delta))
@@ -272,19 +284,30 @@ impl<T: Subject> World<T> {
         Ok(())
     }
 
+    /// Takes a step, and adds its row.
+    fn traced(&mut self, step: &Step<T::Command>, rows: &mut Vec<Trace>) -> Result<(), String> {
+        let source = match step {
+            Step::Merge { from, .. } => Some(*from),
+            Step::Deliver { event, .. } => {
+                event.checked_rem(self.events.len()).map(|it| self.events[it].site.replica.into())
+            }
+            Step::Do { .. } | Step::Crash { .. } => None,
+        };
+        let outcome = self.step(step);
+        let changed = outcome.clone().unwrap_or(Some((step.replica(), source)));
+        rows.push(self.trace(told(step, |replica| char::from(b'a' + replica as u8)), changed));
+        outcome.map(drop)
+    }
+
     fn trace(&self, step: String, changed: Changed) -> Trace {
         // A panic here has already been reported by the step; show it in the diagram.
         let read = |replica: &Replica<T>| {
             without_panic(|| Ok(format!("{:?}", replica.state.value()))).unwrap_or_else(|_| "panics".to_owned())
         };
         let live = |replica: &Replica<T>| without_panic(|| Ok(replica.state.live())).unwrap_or_default();
-        Trace {
-            step,
-            at: changed.map(|(at, _)| at),
-            from: changed.and_then(|(_, from)| from),
-            values: self.replicas.iter().map(read).collect(),
-            live: self.replicas.iter().map(live).collect(),
-        }
+        let (at, from) = (changed.map(|(at, _)| at), changed.and_then(|(_, from)| from));
+        let row = Row::new(step, at, from, self.replicas.iter().map(read).collect());
+        Trace { row, live: self.replicas.iter().map(live).collect() }
     }
 }
 
@@ -305,16 +328,13 @@ pub(crate) fn run<T: Subject>(mode: Mode, mut steps: Vec<Step<T::Command>>) -> O
     let fail =
         |law, after, steps: Vec<Step<T::Command>>, trace| Some(Failure { mode, steps, after, law, seed: None, trace });
     for at in 0..steps.len() {
-        let outcome = world.step(&steps[at]);
-        let told = told(&steps[at], |replica| char::from(b'a' + replica as u8));
-        let changed = outcome.clone().unwrap_or(Some((steps[at].replica(), None)));
-        trace.push(world.trace(told, changed));
-        if let Err(law) = outcome {
+        if let Err(law) = world.traced(&steps[at], &mut trace) {
             steps.truncate(at + 1);
             return fail(law, at + 1, steps, trace);
         }
     }
-    let law = world.quiesce().err()?;
+    let (law, deliveries) = world.quiesce().err()?;
+    deliveries.iter().for_each(|step| drop(world.traced(step, &mut trace)));
     let after = steps.len();
     fail(law, after, steps, trace)
 }

@@ -374,7 +374,7 @@ impl<A: Actor, T: Clone + PartialEq> DotStore for Seq<A, T> {
 /// Deltas: spans that are not placed.
 impl<A: Actor, T: Clone + PartialEq> Seq<A, T> {
     /// Returns whether every anchor in a delta is an element of it or of this sequence, and none is on the wrong side.
-    #[cfg(feature = "hub")]
+    #[cfg(all(feature = "hub", any(unix, windows)))]
     pub(crate) fn has_anchors_of(&self, delta: &Self) -> bool {
         delta.order.spans().all(|span| {
             let anchors = [span.left, span.right].map(|id| id.map(|id| (id, delta.order.names.dot(id))));

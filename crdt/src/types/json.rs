@@ -180,7 +180,7 @@ impl<A: Actor> Json<A> {
     }
 
     /// Returns whether all that a delta inserts into arrays and texts is anchored in the same one.
-    #[cfg(feature = "hub")]
+    #[cfg(all(feature = "hub", any(unix, windows)))]
     pub(crate) fn has_anchors_of(&self, delta: &Self) -> bool {
         delta.text.store().is_none_or(|text| self.text.or_empty().characters().has_anchors_of(text.characters()))
             && delta.array.store().is_none_or(|array| self.array.or_empty().has_anchors_of(array, Self::has_anchors_of))

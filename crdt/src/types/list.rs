@@ -112,7 +112,7 @@ impl<S: DotStore> List<S> {
     }
 
     /// Returns whether a delta's slots [have their anchors](Seq::has_anchors_of), and `holds` is true of each value in it.
-    #[cfg(feature = "hub")]
+    #[cfg(all(feature = "hub", any(unix, windows)))]
     pub(crate) fn has_anchors_of(&self, delta: &Self, holds: impl Fn(&S, &S) -> bool) -> bool {
         self.slots.has_anchors_of(&delta.slots)
             && self.items.all_with(&delta.items, |ours, theirs| holds(&ours.value, &theirs.value))

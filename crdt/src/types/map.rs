@@ -99,7 +99,7 @@ impl<S: PartialEq> PartialEq for Held<'_, S> {
 
 impl<K: Ord + Clone, S: DotStore> AwMap<K, S> {
     /// Returns whether `holds` is true of each entry of a delta and this map's entry under its key.
-    #[cfg(feature = "hub")]
+    #[cfg(all(feature = "hub", any(unix, windows)))]
     pub(crate) fn all_with(&self, delta: &Self, holds: impl Fn(&S, &S) -> bool) -> bool {
         delta.all().all(|(key, theirs)| match self.entries.get(key) {
             Some(ours) => holds(ours, &theirs),

@@ -546,3 +546,43 @@ impl Specified for Refusing {
 fn a_type_that_refuses_everything_passes_nothing() {
     check::<Typed<Refusing>>(Mode::Causal, 10);
 }
+
+/// A register whose merge keeps its own value, unless it has none.
+#[derive(Clone, PartialEq)]
+struct Stubborn(Option<bool>);
+
+impl Subject for Stubborn {
+    type Command = bool;
+    type Value = Option<bool>;
+    type Delta = Self;
+
+    fn start(_: Site) -> Self {
+        Self(None)
+    }
+    fn run(&mut self, _: u64, value: &bool) -> Option<(Self, Hlc)> {
+        self.0.is_none().then(|| (Self(Some(*self.0.insert(*value))), Hlc(0)))
+    }
+    fn apply(&mut self, delta: &Self) {
+        self.merge(delta);
+    }
+    fn merge(&mut self, other: &Self) {
+        self.0 = self.0.or(other.0);
+    }
+    fn value(&self) -> Option<bool> {
+        self.0
+    }
+    fn same(&self, other: &Self) -> bool {
+        self == other
+    }
+    fn renew(&mut self, _: Site) {}
+}
+
+#[test]
+fn a_diagram_has_the_merges_that_failed_and_its_steps_can_be_replayed() {
+    let failure = caught::<Stubborn>();
+    let (text, page) = (failure.to_string(), failure.to_html());
+    assert!(text.starts_with("merge is not commutative") && text.matches("<- state of").count() == 2, "{text}");
+    assert_eq!(page.matches("&lt;- state of").count(), 2);
+    assert!(std::panic::catch_unwind(|| crdt::laws::replay::<Stubborn>(failure.mode, failure.steps.clone())).is_err());
+    crdt::laws::replay::<Stubborn>(failure.mode, &failure.steps[..1]);
+}

@@ -5,6 +5,7 @@ mod collections;
 mod examples;
 mod harness;
 mod laws;
+mod named_specs;
 mod rules;
 mod sequences;
 mod stored;

@@ -128,6 +128,7 @@ impl DeviceKeys {
         let header = jsonwebtoken::decode_header(token).map_err(|_| "the token is not a signed JWT")?;
         let mut validation = Validation::new(header.alg);
         (validation.leeway, validation.validate_nbf, validation.validate_aud) = (0, true, false);
+        validation.reject_tokens_expiring_in_less_than = 1;
         let keys = self.0.read().unwrap_or_else(PoisonError::into_inner);
         for key in keys.iter() {
             match jsonwebtoken::decode(token, key, &validation).map_err(jsonwebtoken::errors::Error::into_kind) {

@@ -127,7 +127,7 @@ def until(condition, what):
 
 def count(what):
     """Waits for one healthy cluster, in which each node continues the counter."""
-    until(lambda: all([node.sees_all() for node in nodes]), what)
+    until(lambda: sum(bool(node.sees_all()) for node in nodes) == len(nodes), what)
     for node in nodes:
         assert node.call("DOT.WITH", "STRICT", "R", 3, "GET", "n") == (str(len(counted)) if counted else None), what
         counted.append(node.call("INCR", "n"))

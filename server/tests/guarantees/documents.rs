@@ -146,6 +146,8 @@ fn logged(value: &Value) -> Vec<u64> {
 fn edit_anything(device: &mut Device<Memory>, random: &mut fastrand::Rng) {
     let [one, other] = [random.usize(..3), random.usize(..3)];
     let is_made = device.edit(|doc| {
+        // No edit is empty, or the undo would revert an earlier one.
+        doc.key("edits").add(1)?;
         let mut place = doc.key("any");
         let mut place = place.key(["x", "y"][one % 2]);
         match random.u8(..8) {
@@ -166,7 +168,7 @@ fn edit_anything(device: &mut Device<Memory>, random: &mut fastrand::Rng) {
 
 fn simulate(seed: u64) {
     let mut random = fastrand::Rng::with_seed(seed);
-    let (size, deletes) = (random.usize(3..6), seed % 4 == 0);
+    let (size, deletes) = (random.usize(3..6), seed.is_multiple_of(4));
     let mut cluster = Cluster::new(&vec![0; size], 1);
     let mut phones: Vec<Phone> = (0..3).map(|_| Phone::open(Memory::default(), random.u64(..))).collect();
     let (mut edits, mut made) = (Vec::new(), vec![Vec::new(); phones.len()]);

@@ -30,8 +30,8 @@ fn until(holds: impl Fn() -> bool) {
 }
 
 fn open(directory: &Path, options: Options, key: &str) -> (Client, Document) {
-    let client = Client::open(directory, options).unwrap();
-    let document = client.document(key).unwrap();
+    let client = Client::open(directory, options).expect("the directory opens");
+    let document = client.document(key).expect("the document opens");
     (client, document)
 }
 
@@ -157,22 +157,28 @@ fn an_edit_over_the_limit_is_kept_until_another_makes_room() {
 }
 
 fn token(keys: &Path, flags: &[&str]) -> String {
-    said(&dotted(&[&["token", "--sync-keys", keys.to_str().unwrap()], flags].concat())).trim().to_owned()
+    said(&dotted(&[&["token", "--sync-keys", keys.to_str().expect("a path in UTF-8")], flags].concat()))
+        .trim()
+        .to_owned()
 }
 
 fn connect(url: &str, token: Option<&str>, origin: Option<&str>) -> Result<WebSocket<TcpStream>, String> {
-    let mut request = ClientRequestBuilder::new(url.parse().unwrap()).with_sub_protocol("dotted.v1");
+    let mut request = ClientRequestBuilder::new(url.parse().expect("a URL")).with_sub_protocol("dotted.v1");
     request = token.into_iter().fold(request, |it, token| it.with_sub_protocol(format!("bearer.{token}")));
     request = origin.into_iter().fold(request, |it, origin| it.with_header("origin", origin));
-    let stream = TcpStream::connect(&url[5..url.len() - 5]).unwrap();
-    stream.set_read_timeout(Some(PATIENCE)).unwrap();
+    let stream = TcpStream::connect(&url[5..url.len() - 5]).expect("the node listens");
+    stream.set_read_timeout(Some(PATIENCE)).expect("a timeout is set");
     tungstenite::client(request, stream).map(|(socket, _)| socket).map_err(|why| why.to_string())
 }
 
 /// Opens the key `k`, and returns the reason if the node closes the connection instead.
 fn refusal(mut socket: WebSocket<TcpStream>) -> String {
-    socket.send(Message::binary(b"\x01\0\0\x01k\0\0".to_vec())).unwrap();
-    if let Message::Close(frame) = socket.read().unwrap() { frame.unwrap().reason.to_string() } else { String::new() }
+    socket.send(Message::binary(b"\x01\0\0\x01k\0\0".to_vec())).expect("the request is sent");
+    if let Message::Close(frame) = socket.read().expect("an answer") {
+        frame.expect("a reason").reason.to_string()
+    } else {
+        String::new()
+    }
 }
 
 #[test]
@@ -236,7 +242,7 @@ fn without_keys_only_local_pages_of_a_node_without_a_password_may_sync() {
             if is_allowed { Ok(String::new()) } else { Err(true) }
         );
     }
-    node.client().run("CONFIG SET requirepass secret");
+    node.client().run("ACL SETUSER default >secret");
     assert!(refusal(connect(&at, None, None).unwrap()).contains("--sync-keys"));
     let listed = in_memory(&[&HTTP[..], &["--sync-origins", "https://app.example/"]].concat());
     let allows = |origin| connect(&url(&listed), None, Some(origin)).is_ok();

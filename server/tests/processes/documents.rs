@@ -89,8 +89,10 @@ fn commands_reply_as_those_of_redis_json() {
     let mut client = node.client();
     client.run("CONFIG SET lua-time-limit 20");
     check(&mut client, &script.replace("while(1)do;end", "while(1)do(tostring)(1)end"));
-    let (deep, long) = ("[".repeat(101) + &"]".repeat(101), format!("\"{}\"", "x".repeat(15_000)));
+    let (deep, long) = ("[".repeat(102) + &"]".repeat(102), format!("\"{}\"", "x".repeat(15_000)));
     assert!(client.call(&["JSON.SET", "deep", "$", &deep]).starts_with("ERR a document nests at most 100"));
+    assert_eq!(client.call(&["JSON.SET", "deepest", "$", &deep[1..203]]), "OK");
+    assert!(client.call(&["JSON.SET", "deepest", "$[0][0]", &deep[1..203]]).contains("100 levels"));
     assert_eq!(client.call(&["JSON.SET", "d", "$.one", &long]), "OK");
     assert!(client.call(&["JSON.SET", "d", "$.two", &long]).contains("max-document-bytes"));
     assert_eq!(

@@ -67,7 +67,8 @@ fn two_sites_keep_two_copies_each_and_survive_the_loss_of_one() {
     for n in 0..200 {
         assert_eq!(east[n % 3].run_all(&format!("DOT.WITH TIMEOUT 1000 INCR c{n}; GET c{n}")), "1; 1");
     }
-    (w1.kill(), w2.kill());
+    w1.kill();
+    w2.kill();
     east[0].until("DOT.STATUS", |status| {
         after(status, "health")[0].starts_with("fair: 2 members do not answer: this zone")
     });
@@ -170,7 +171,8 @@ fn while_the_other_site_is_down_a_restarted_owner_serves_nothing_stale() {
         count += 1;
         (0..40).for_each(|key| assert_eq!(east.run(&format!("INCR k{key}")), count.to_string(), "k{key}"));
     };
-    (w1.kill(), w2.kill());
+    w1.kill();
+    w2.kill();
     for _ in 0..3 {
         e2.kill();
         east.until("DOT.LAYOUT SHOW", |it| it.matches("alive\n1").count() == 1);

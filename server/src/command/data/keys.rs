@@ -449,7 +449,7 @@ impl Walk {
     fn take(&mut self, keys: Vec<(ByteString, CellKind)>) {
         for (key, kind) in keys_in(self.database, keys) {
             let matches = self.pattern.as_ref().is_none_or(|pattern| glob::matches(pattern, &key));
-            if matches && self.kind.as_ref().is_none_or(|wanted| wanted == type_name(kind)) {
+            if matches && self.kind.as_ref().is_none_or(|wanted| wanted.eq_ignore_ascii_case(type_name(kind))) {
                 self.found.push(key);
             }
         }

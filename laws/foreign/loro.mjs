@@ -1,0 +1,66 @@
+// Loro under dotted-laws: node loro.mjs Counter|Map|List|MovableList|Text
+
+import { LoroDoc, UndoManager } from "loro-crdt";
+
+import { serve } from "../adapters/laws.mjs";
+
+const kind = process.argv[2];
+
+class Replica {
+  constructor(id) {
+    this.doc = new LoroDoc();
+    this.doc.setPeerId(id + 1);
+    this.type = this.doc[`get${kind}`]("root");
+    this.load();
+  }
+
+  /** Returns the update that `change` makes. */
+  updateOf(change) {
+    const from = this.doc.oplogVersion();
+    change();
+    this.doc.commit();
+    return this.doc.oplogVersion().compare(from) === 0 ? null : this.doc.export({ mode: "update", from });
+  }
+
+  edit({ add, set, insert, remove }) {
+    return this.updateOf(() => {
+      if (add) this.type.increment(add);
+      else if (set) this.type.set(...set);
+      else if (insert) this.type.insert(...insert);
+      else this.type.delete(remove, 1);
+    });
+  }
+
+  read() {
+    return kind === "Counter" ? this.type.value : kind === "Text" ? [...this.type.toString()] : this.type.toJSON();
+  }
+
+  apply(update) {
+    this.doc.import(update);
+  }
+
+  state() {
+    return this.doc.export({ mode: "snapshot" });
+  }
+
+  merge(state) {
+    this.apply(state);
+  }
+
+  save() {
+    return this.state();
+  }
+
+  // An undo manager that exists during the load would undo the loaded edits too.
+  load(saved) {
+    this.history?.free();
+    if (saved) this.apply(saved);
+    this.history = new UndoManager(this.doc, { mergeInterval: 0 });
+  }
+
+  undo() {
+    return this.updateOf(() => this.history.undo());
+  }
+}
+
+serve(Replica, "any-order");

@@ -1,0 +1,254 @@
+//! [`Check`], which tests a Rust type.
+
+use std::cell::Cell;
+use std::panic::{self, AssertUnwindSafe};
+use std::sync::Once;
+
+use crate::search::{Bound, Error, Search, Settings};
+use crate::spec::Spec;
+use crate::subject::{Abilities, Delivery, Fault, Subject};
+
+/// The command type of a replica.
+pub type Command<R> = <<R as Replica>::Spec as Spec>::Command;
+/// The value type of a replica.
+pub type Value<R> = <<R as Replica>::Spec as Spec>::Value;
+
+/// One replica of the type under test. [`Check`] is told what else it can do.
+pub trait Replica: Sized + 'static {
+    /// The specification: one of [`spec`](crate::spec), or your own.
+    type Spec: Spec + Default;
+    /// The operation or delta that an edit sends to the others; `()` for a state-based type.
+    type Update;
+
+    /// Creates an empty replica. The ids are 0, 1 and 2.
+    fn new(id: u8) -> Self;
+
+    /// Executes a command on this replica, and returns the update for the others.
+    fn edit(&mut self, command: &Command<Self>) -> Self::Update;
+
+    /// Returns the current value.
+    fn read(&self) -> Value<Self>;
+
+    /// Returns whether the replica would execute a command now. Others are skipped.
+    fn accepts(&self, command: &Command<Self>) -> bool {
+        let _ = command;
+        true
+    }
+}
+
+type Apply<R> = Box<dyn Fn(&mut R, &<R as Replica>::Update)>;
+/// Takes a replica's state, as the function that merges it into another.
+type Send<R> = Box<dyn Fn(&R) -> State<R>>;
+type State<R> = Box<dyn Fn(&mut R)>;
+type Reload<R> = Box<dyn Fn(u8, &R) -> R>;
+type Undo<R> = fn(&mut R) -> Option<<R as Replica>::Update>;
+
+/// The test of a type: its capabilities, and the settings of the search. It needs updates, states or both.
+#[must_use = "nothing is checked before `run`"]
+pub struct Check<R: Replica> {
+    replicas: Vec<R>,
+    settings: Settings,
+    apply: Option<(Delivery, Apply<R>)>,
+    send: Option<Send<R>>,
+    reload: Option<Reload<R>>,
+    compact: Option<fn(&mut R)>,
+    undo: Option<Undo<R>>,
+    size: Option<fn(&R) -> usize>,
+}
+
+impl<R: Replica> std::fmt::Debug for Check<R> {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_tuple("Check").field(&self.abilities()).field(&self.settings).finish()
+    }
+}
+
+impl<R: Replica> Default for Check<R> {
+    fn default() -> Self {
+        Self::new()
+    }
+}
+
+impl<R: Replica> Check<R> {
+    /// Starts a test without capabilities.
+    pub fn new() -> Self {
+        let (replicas, settings, apply, send, reload, compact, undo, size) = Default::default();
+        Self { replicas, settings, apply, send, reload, compact, undo, size }
+    }
+
+    /// Sends each edit's operation or delta to the other replicas, with these guarantees.
+    pub fn updates(self, delivery: Delivery, apply: impl Fn(&mut R, &R::Update) + 'static) -> Self {
+        Self { apply: Some((delivery, Box::new(apply))), ..self }
+    }
+
+    /// Merges whole replicas into each other, also old copies, and each into itself.
+    pub fn states(self, merge: fn(&mut R, &R)) -> Self
+    where
+        R: Clone,
+    {
+        self.sent_states(R::clone, merge)
+    }
+
+    /// Like [`Self::states`], for a type whose state is something else than a clone, such as bytes.
+    pub fn sent_states<T: 'static>(self, state: fn(&R) -> T, merge: fn(&mut R, &T)) -> Self {
+        let send = move |replica: &R| -> State<R> {
+            let state = state(replica);
+            Box::new(move |other| merge(other, &state))
+        };
+        Self { send: Some(Box::new(send)), ..self }
+    }
+
+    /// Restarts replicas from what they save. `load` also gets the replica's id.
+    pub fn saving<T: 'static>(self, save: fn(&R) -> T, load: fn(u8, T) -> R) -> Self {
+        Self { reload: Some(Box::new(move |id, replica| load(id, save(replica)))), ..self }
+    }
+
+    /// Compacts a replica at times when all replicas have all edits. No older message arrives after that.
+    pub fn compaction(self, compact: fn(&mut R)) -> Self {
+        Self { compact: Some(compact), ..self }
+    }
+
+    /// Undoes the last edit of a replica. `undo` returns `None` if there is none. Right after an edit it must restore the
+    /// value; after any undo, replicas need only converge.
+    pub fn undo(self, undo: Undo<R>) -> Self {
+        Self { undo: Some(undo), ..self }
+    }
+
+    /// Holds the size of a replica to a bound, also in runs of a hundred edits: after each step, or after each compaction if
+    /// the type has that.
+    pub fn bounded(mut self, size: fn(&R) -> usize, bound: Bound) -> Self {
+        self.settings.bound = Some(bound);
+        Self { size: Some(size), ..self }
+    }
+
+    /// Sets the number of schedules, which is 1,000 by default.
+    pub fn runs(mut self, runs: u64) -> Self {
+        self.settings.runs = runs;
+        self
+    }
+
+    /// Sets the seed of the first schedule, which is 0 by default.
+    pub fn seed(mut self, seed: u64) -> Self {
+        self.settings.seed = seed;
+        self
+    }
+
+    /// Searches for a failure, and returns it shrunk.
+    ///
+    /// # Errors
+    /// [`Error`].
+    pub fn try_run(mut self) -> Result<(), Error> {
+        Search { spec: &R::Spec::default(), settings: self.settings, subject: &mut self }.check(&mut |_| {})
+    }
+
+    /// Searches for a failure. If the environment variable `LAWS_HTML` names a file, its page is written there.
+    ///
+    /// # Panics
+    /// With the diagram of the failure, and the call that replays it.
+    #[track_caller]
+    pub fn run(self) {
+        report(self.try_run());
+    }
+
+    /// Runs only the schedule of a [saved](crate::Failure::saved) failure, as a regression test.
+    ///
+    /// # Panics
+    /// If it still fails, or is none of this specification and these capabilities.
+    #[track_caller]
+    pub fn replay(mut self, saved: &str) {
+        report(Search { spec: &R::Spec::default(), settings: self.settings, subject: &mut self }.replay(saved));
+    }
+}
+
+#[track_caller]
+fn report(outcome: Result<(), Error>) {
+    let failure = match outcome {
+        Ok(()) => return,
+        Err(Error::Failed(failure)) => failure,
+        Err(other) => panic!("{other}"),
+    };
+    let page = match std::env::var_os("LAWS_HTML").map(|path| (std::fs::write(&path, failure.diagram.to_html()), path))
+    {
+        Some((Ok(()), path)) => format!("{} steps through it.", path.display()),
+        Some((Err(why), path)) => format!("Cannot write {}: {why}", path.display()),
+        None => "LAWS_HTML=failure.html writes a page that steps through it.".to_owned(),
+    };
+    panic!("{failure}\n\n{page} As a regression test:\n.replay(r##\"{}\"##)", failure.saved);
+}
+
+thread_local! {
+    /// Set while a type under test runs. Its panics are then kept here with their places, and not printed.
+    static CAUGHT: Cell<Option<String>> = const { Cell::new(None) };
+}
+
+fn guarded<T>(work: impl FnOnce() -> T) -> Result<T, Fault> {
+    static HOOK: Once = Once::new();
+    HOOK.call_once(|| {
+        let print = panic::take_hook();
+        panic::set_hook(Box::new(move |panic| match CAUGHT.try_with(Cell::take) {
+            Ok(Some(_)) => {
+                let place = panic.location().map(|place| format!(" at {place}")).unwrap_or_default();
+                CAUGHT.set(Some(format!("{place}: {}", panic.payload_as_str().unwrap_or_default())));
+            }
+            _ => print(panic),
+        }));
+    });
+    CAUGHT.set(Some(String::new()));
+    let (outcome, caught) = (panic::catch_unwind(AssertUnwindSafe(work)), CAUGHT.take());
+    outcome.map_err(|_| Fault::Violation(format!("the type panics{}", caught.unwrap_or_default())))
+}
+
+impl<R: Replica> Subject<R::Spec> for Check<R> {
+    type Update = R::Update;
+    type State = Option<State<R>>;
+
+    fn abilities(&self) -> Abilities {
+        Abilities {
+            delivery: self.apply.as_ref().map(|(delivery, _)| *delivery),
+            merges: self.send.is_some(),
+            saves: self.reload.is_some(),
+            compacts: self.compact.is_some(),
+            undoes: self.undo.is_some(),
+            measures: self.size.is_some(),
+        }
+    }
+
+    fn reset(&mut self, replicas: usize) -> Result<(), Fault> {
+        guarded(|| self.replicas = (0..replicas as u8).map(R::new).collect())
+    }
+
+    fn edit(&mut self, at: usize, command: &Command<R>) -> Result<Option<R::Update>, Fault> {
+        guarded(|| self.replicas[at].accepts(command).then(|| self.replicas[at].edit(command)))
+    }
+
+    fn read(&mut self, at: usize) -> Result<Value<R>, Fault> {
+        guarded(|| self.replicas[at].read())
+    }
+
+    fn apply(&mut self, at: usize, update: &R::Update) -> Result<(), Fault> {
+        guarded(|| self.apply.iter().for_each(|(_, apply)| apply(&mut self.replicas[at], update)))
+    }
+
+    fn state(&mut self, at: usize) -> Result<Self::State, Fault> {
+        guarded(|| self.send.as_ref().map(|send| send(&self.replicas[at])))
+    }
+
+    fn merge(&mut self, at: usize, state: &Self::State) -> Result<(), Fault> {
+        guarded(|| state.iter().for_each(|merge| merge(&mut self.replicas[at])))
+    }
+
+    fn reload(&mut self, at: usize) -> Result<(), Fault> {
+        guarded(|| self.reload.iter().for_each(|reload| self.replicas[at] = reload(at as u8, &self.replicas[at])))
+    }
+
+    fn compact(&mut self, at: usize) -> Result<(), Fault> {
+        guarded(|| self.compact.iter().for_each(|compact| compact(&mut self.replicas[at])))
+    }
+
+    fn undo(&mut self, at: usize) -> Result<Option<R::Update>, Fault> {
+        guarded(|| self.undo.and_then(|undo| undo(&mut self.replicas[at])))
+    }
+
+    fn size(&mut self, at: usize) -> Result<u64, Fault> {
+        guarded(|| self.size.map_or(0, |size| size(&self.replicas[at]) as u64))
+    }
+}

@@ -1,0 +1,98 @@
+//! A failing schedule: its diagram, and its saved form.
+
+use std::fmt;
+
+use serde::{Deserialize, Serialize};
+
+use crate::diagram::{Diagram, Row};
+use crate::history::EDITS;
+use crate::schedule::{Action, REPLICAS, Step};
+use crate::spec::Spec;
+use crate::subject::Fault;
+
+const FORMAT: u32 = 1;
+const MAX_STEPS: usize = 20_000;
+
+/// A shrunk schedule that fails.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct Failure {
+    /// The steps and the values after each. Its headline says what went wrong.
+    pub diagram: Diagram,
+    /// The schedule as one line of JSON, to replay as a regression test.
+    pub saved: String,
+    /// The seed of the schedule before it was shrunk.
+    pub seed: Option<u64>,
+    /// Whether a [`Program`](crate::Program) crashed, hung or broke the protocol, as opposed to breaking a law.
+    pub is_of_program: bool,
+    /// The end of what a program wrote to its standard error during the run.
+    pub log: String,
+}
+
+impl Failure {
+    pub(crate) fn new(fault: Fault, rows: Vec<Row>, saved: String, seed: Option<u64>, log: String) -> Self {
+        let diagram = Diagram::new(fault.message().to_owned(), rows);
+        Self { diagram, saved, seed, is_of_program: !matches!(fault, Fault::Violation(_)), log }
+    }
+}
+
+impl fmt::Display for Failure {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}\n\n{}", self.diagram.headline, self.diagram.table().trim_end())?;
+        if self.log.is_empty() { Ok(()) } else { write!(f, "\n\nits standard error:\n{}", self.log.trim_end()) }
+    }
+}
+
+/// A failure as JSON.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct Saved<Steps> {
+    format: u32,
+    pub(crate) spec: String,
+    #[serde(default)]
+    headline: String,
+    steps: Steps,
+}
+
+impl Saved<serde_json::Value> {
+    pub(crate) fn write<S: Spec>(headline: &str, steps: &[Step<S::Command>]) -> String {
+        let saved = Saved { format: FORMAT, spec: S::NAME.to_owned(), headline: headline.to_owned(), steps };
+        serde_json::to_string(&saved).unwrap_or_else(|why| format!("the commands cannot be saved as JSON: {why}"))
+    }
+
+    pub(crate) fn read(text: &str) -> Result<Self, String> {
+        let saved: Self = serde_json::from_str(text.trim_start_matches('\u{feff}'))
+            .map_err(|why| format!("not a saved failure: {why}"))?;
+        if saved.format == FORMAT {
+            Ok(saved)
+        } else {
+            Err(format!("the saved failure has format {}, which a later release wrote", saved.format))
+        }
+    }
+
+    pub(crate) fn steps<S: Spec>(text: &str) -> Result<Vec<Step<S::Command>>, String> {
+        let saved = Self::read(text)?;
+        if saved.spec != S::NAME {
+            return Err(format!("the saved failure is of the specification {:?}, not {:?}", saved.spec, S::NAME));
+        }
+        let steps = Vec::<Step<S::Command>>::deserialize(saved.steps)
+            .map_err(|why| format!("a saved step is invalid: {why}"))?;
+        let edits = steps.iter().filter(|step| matches!(step.1, Action::Edit(..) | Action::Undo(_))).count();
+        if steps.iter().any(|Step(at, action)| *at >= REPLICAS || matches!(action, Action::Merge(REPLICAS..))) {
+            Err(format!("a saved step is invalid: the replicas are 0 to {}", REPLICAS - 1))
+        } else if edits > EDITS || steps.len() > MAX_STEPS {
+            Err(format!("a schedule is limited to {EDITS} edits and {MAX_STEPS} steps"))
+        } else {
+            Ok(steps)
+        }
+    }
+}
+
+impl Failure {
+    /// Returns the name of the specification of a saved failure.
+    ///
+    /// # Errors
+    /// If the text is none.
+    pub fn spec_of(saved: &str) -> Result<String, String> {
+        Saved::read(saved).map(|saved| saved.spec)
+    }
+}

@@ -1,0 +1,23 @@
+#![doc = include_str!("../README.md")]
+#![forbid(unsafe_code)]
+
+mod check;
+mod diagram;
+mod failure;
+mod history;
+mod program;
+mod schedule;
+mod search;
+pub mod spec;
+mod subject;
+mod world;
+
+pub use check::{Check, Command, Replica, Value};
+pub use diagram::{Diagram, Row};
+pub use failure::Failure;
+pub use fastrand::Rng;
+pub use history::{Edit, History};
+pub use program::Program;
+pub use search::{Bound, Error, Settings};
+pub use spec::Spec;
+pub use subject::Delivery;

@@ -1,0 +1,221 @@
+//! [`Program`], which tests a type in any language through JSON lines. PROTOCOL.md specifies them.
+
+mod child;
+
+use std::ffi::OsString;
+use std::time::Duration;
+
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use serde_json::value::RawValue;
+
+use crate::program::child::{Child, excerpt};
+use crate::search::{Error, Search, Settings};
+use crate::spec::Spec;
+use crate::subject::{Abilities, Delivery, Fault, Subject};
+
+/// The operations that a program may list, besides `new`, `edit` and `read`.
+const OPTIONAL: [&str; 8] = ["apply", "state", "merge", "save", "load", "compact", "undo", "size"];
+
+#[derive(Deserialize)]
+struct Hello {
+    ops: Vec<String>,
+    delivery: Option<Delivery>,
+}
+
+impl Hello {
+    fn abilities(&self) -> Result<Abilities, String> {
+        let has = |op: &str| self.ops.iter().any(|it| it == op);
+        if let Some(other) = self
+            .ops
+            .iter()
+            .find(|op| !OPTIONAL.contains(&op.as_str()) && !["new", "edit", "read"].contains(&op.as_str()))
+        {
+            return Err(format!("the program lists the operation {other:?}, which is none of {}", OPTIONAL.join(", ")));
+        }
+        if let Some([one, other]) =
+            [["state", "merge"], ["save", "load"]].into_iter().find(|[one, other]| has(one) != has(other))
+        {
+            return Err(format!("the program must have both `{one}` and `{other}`, or neither"));
+        }
+        if has("apply") && self.delivery.is_none() {
+            return Err("a program with `apply` must name its delivery: causal, exactly-once or any-order".to_owned());
+        }
+        let delivery = self.delivery.filter(|_| has("apply"));
+        Ok(Abilities {
+            delivery,
+            merges: has("merge"),
+            saves: has("save"),
+            compacts: has("compact"),
+            undoes: has("undo"),
+            measures: has("size"),
+        })
+    }
+}
+
+/// A line from the program. Results stay text, so that they come back to it exactly as it wrote them.
+type Answer = std::collections::BTreeMap<String, Box<RawValue>>;
+
+/// A program that holds the replicas of a type. It is started again after it has failed, and ended on drop.
+#[derive(Debug)]
+pub struct Program {
+    command: Vec<OsString>,
+    timeout: Duration,
+    child: Child,
+    abilities: Abilities,
+}
+
+impl Program {
+    /// Starts a program with its arguments, and asks what it can do. It has `timeout` for each answer, and at least ten
+    /// seconds for the first.
+    ///
+    /// # Errors
+    /// [`Error::Unusable`] if it cannot be started, or does not answer as the protocol says.
+    pub fn start(command: Vec<OsString>, timeout: Duration) -> Result<Self, Error> {
+        let child = Child::start(&command).map_err(Error::Unusable)?;
+        let mut program = Self { command, timeout, child, abilities: Abilities::default() };
+        match program.greet().map_err(|fault| fault.message().to_owned()).and_then(|hello| hello.abilities()) {
+            Ok(abilities) => program.abilities = abilities,
+            Err(why) => return Err(Error::Unusable(format!("{why}\n{}", program.child.log()).trim_end().to_owned())),
+        }
+        Ok(program)
+    }
+
+    /// Describes the steps that the program is tested with, such as `updates (causal), states`.
+    #[must_use]
+    pub fn capabilities(&self) -> String {
+        let Abilities { delivery, merges, saves, compacts, undoes, .. } = self.abilities;
+        let updates = delivery.map(|delivery| match delivery {
+            Delivery::Causal => "updates in causal order",
+            Delivery::ExactlyOnce => "updates exactly once",
+            Delivery::AnyOrder => "updates in any order",
+        });
+        let others = [(merges, "states"), (saves, "saving"), (compacts, "compaction"), (undoes, "undo")];
+        updates
+            .into_iter()
+            .chain(others.into_iter().filter_map(|(has, name)| has.then_some(name)))
+            .collect::<Vec<_>>()
+            .join(", ")
+    }
+
+    /// Searches for a failure. `progress` is told the number of schedules that have passed.
+    ///
+    /// # Errors
+    /// [`Error`].
+    pub fn check<S: Spec>(&mut self, spec: &S, settings: Settings, mut progress: impl FnMut(u64)) -> Result<(), Error> {
+        Search { spec, subject: self, settings }.check(&mut progress)
+    }
+
+    /// Runs the schedule of a [saved](crate::Failure::saved) failure.
+    ///
+    /// # Errors
+    /// [`Error`].
+    pub fn replay<S: Spec>(&mut self, spec: &S, settings: Settings, saved: &str) -> Result<(), Error> {
+        Search { spec, subject: self, settings }.replay(saved)
+    }
+
+    fn greet(&mut self) -> Result<Hello, Fault> {
+        let timeout = self.timeout.max(Duration::from_secs(10));
+        let answer = self.exchange(r#"{"op":"hello","replica":null,"args":[1]}"#, timeout)?;
+        decode("hello", answer.as_deref().unwrap_or(RawValue::NULL))
+    }
+
+    /// Sends a request, and returns the result, or `None` if the program rejects it.
+    fn exchange(&mut self, request: &str, timeout: Duration) -> Result<Option<Box<RawValue>>, Fault> {
+        let line = self.child.ask(request, timeout)?;
+        let mut answer: Answer = serde_json::from_str(&line).unwrap_or_default();
+        let mut member = |name| answer.remove(name);
+        match (member("error").filter(|it| it.get() != "null"), member("rejected").is_some_and(|it| it.get() == "true"), member("result")) {
+            (Some(error), ..) => Err(Fault::Violation(format!("the program reports an error: {}", excerpt(error.get())))),
+            (None, true, _) => Ok(None),
+            (None, false, Some(result)) => Ok(Some(result)),
+            (None, false, None) => Err(self.child.give_up(format!(
+                "the program printed `{}` in answer to {}; expected one line such as {{\"result\": null}}, and logs on standard error",
+                excerpt(&line),
+                excerpt(request)
+            ))),
+        }
+    }
+
+    fn ask(
+        &mut self,
+        op: &str,
+        at: usize,
+        argument: Option<&(impl Serialize + ?Sized)>,
+    ) -> Result<Option<Box<RawValue>>, Fault> {
+        let args = serde_json::to_string(&Vec::from_iter(argument)).map_err(|why| Fault::Broken(why.to_string()))?;
+        self.exchange(&format!(r#"{{"op":"{op}","replica":{at},"args":{args}}}"#), self.timeout)
+    }
+
+    /// Like [`Self::ask`], for an operation that cannot be rejected.
+    fn call(&mut self, op: &str, at: usize, argument: Option<&RawValue>) -> Result<Box<RawValue>, Fault> {
+        self.ask(op, at, argument)?
+            .ok_or_else(|| Fault::Broken(format!("the program rejects `{op}`, and may reject only `edit`")))
+    }
+}
+
+fn decode<T: DeserializeOwned>(op: &str, result: &RawValue) -> Result<T, Fault> {
+    let wrong =
+        |why: serde_json::Error| Fault::Broken(format!("the result of `{op}` is {}: {why}", excerpt(result.get())));
+    serde_json::from_str(result.get()).and_then(serde_json::from_value).map_err(wrong)
+}
+
+impl<S: Spec> Subject<S> for Program {
+    type Update = Box<RawValue>;
+    type State = Box<RawValue>;
+
+    fn abilities(&self) -> Abilities {
+        self.abilities
+    }
+
+    fn reset(&mut self, replicas: usize) -> Result<(), Fault> {
+        if self.child.has_ended() {
+            self.child = Child::start(&self.command).map_err(Fault::Broken)?;
+            self.greet()?;
+        }
+        self.child.clear_log();
+        (0..replicas).try_for_each(|at| self.call("new", at, None).map(drop))
+    }
+
+    fn edit(&mut self, at: usize, command: &S::Command) -> Result<Option<Self::Update>, Fault> {
+        self.ask("edit", at, Some(command))
+    }
+
+    fn read(&mut self, at: usize) -> Result<S::Value, Fault> {
+        decode("read", &self.call("read", at, None)?)
+    }
+
+    fn apply(&mut self, at: usize, update: &Self::Update) -> Result<(), Fault> {
+        self.call("apply", at, Some(update)).map(drop)
+    }
+
+    fn state(&mut self, at: usize) -> Result<Self::State, Fault> {
+        self.call("state", at, None)
+    }
+
+    fn merge(&mut self, at: usize, state: &Self::State) -> Result<(), Fault> {
+        self.call("merge", at, Some(state)).map(drop)
+    }
+
+    fn reload(&mut self, at: usize) -> Result<(), Fault> {
+        let saved = self.call("save", at, None)?;
+        self.call("new", at, None)?;
+        self.call("load", at, Some(&saved)).map(drop)
+    }
+
+    fn compact(&mut self, at: usize) -> Result<(), Fault> {
+        self.call("compact", at, None).map(drop)
+    }
+
+    fn undo(&mut self, at: usize) -> Result<Option<Self::Update>, Fault> {
+        Ok(Some(self.call("undo", at, None)?).filter(|update| update.get() != "null"))
+    }
+
+    fn size(&mut self, at: usize) -> Result<u64, Fault> {
+        decode("size", &self.call("size", at, None)?)
+    }
+
+    fn log(&mut self) -> String {
+        self.child.log()
+    }
+}

@@ -1,0 +1,102 @@
+//! Specifications: the commands of a kind of type, and the values that it may read after them.
+//!
+//! Commands and values are JSON for programs in other languages. The README lists them all.
+
+mod counter;
+mod list;
+mod map;
+mod register;
+mod set;
+
+use std::fmt::Debug;
+
+use fastrand::Rng;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+pub use counter::{Counter, CounterCommand, GrowOnlyCounter};
+pub use list::{List, ListCommand, ListWithoutInterleaving};
+pub use map::{AddWinsMap, LwwMap, MapCommand, MapOfSets, MapOfSetsCommand, MultiValueMap};
+pub use register::{LwwRegister, MultiValueRegister, RegisterCommand};
+pub use set::{AddWinsSet, GrowOnlySet, RemoveWinsSet, SetCommand};
+
+use crate::history::History;
+
+/// The commands and values of a type. Without [`Self::check`], replicas need only converge.
+pub trait Spec: Sized {
+    /// An edit.
+    type Command: Clone + Debug + Serialize + DeserializeOwned;
+    /// The result of a read.
+    type Value: Clone + Debug + PartialEq + Serialize + DeserializeOwned;
+
+    /// The name in saved failures.
+    const NAME: &'static str;
+
+    /// Draws a command. Few keys and elements find more bugs, because their commands conflict.
+    fn generate(&self, random: &mut Rng) -> Self::Command;
+
+    /// Adapts a command to the value of the replica that is about to execute it, or skips it. `number` counts the edits of
+    /// the run from 0, and so gives unique values.
+    fn fit(&self, command: &Self::Command, before: &Self::Value, number: usize) -> Option<Self::Command> {
+        let _ = (before, number);
+        Some(command.clone())
+    }
+
+    /// Returns simpler commands, which are tried in its place in a failure.
+    fn shrink(&self, command: &Self::Command) -> Vec<Self::Command> {
+        let _ = command;
+        Vec::new()
+    }
+
+    /// Checks the value of a replica that has received exactly these edits.
+    ///
+    /// # Errors
+    /// The rest of a sentence that starts with "a reads 3, but", such as "should read 4".
+    fn check(&self, history: &History<'_, Self>, value: &Self::Value) -> Result<(), String> {
+        let _ = (history, value);
+        Ok(())
+    }
+}
+
+/// Formats a value as JSON.
+pub(crate) fn shown(value: &(impl Serialize + Debug)) -> String {
+    serde_json::to_string(value).unwrap_or_else(|_| format!("{value:?}"))
+}
+
+/// Checks a value for which a specification leaves no choice.
+///
+/// # Errors
+/// The message for [`Spec::check`] if it is another.
+pub fn expect<T: PartialEq + Serialize + Debug>(value: &T, expected: &T) -> Result<(), String> {
+    if value == expected { Ok(()) } else { Err(format!("should read {}", shown(expected))) }
+}
+
+/// Any JSON commands, after which replicas need only converge.
+#[derive(Clone, Debug)]
+pub struct Converges(pub Vec<serde_json::Value>);
+
+impl Spec for Converges {
+    type Command = Json;
+    type Value = serde_json::Value;
+
+    const NAME: &'static str = "converges";
+
+    fn generate(&self, random: &mut Rng) -> Json {
+        Json(random.choice(&self.0).cloned().unwrap_or_default())
+    }
+
+    fn shrink(&self, command: &Json) -> Vec<Json> {
+        self.0.iter().take_while(|other| **other != command.0).cloned().map(Json).collect()
+    }
+}
+
+/// A command of [`Converges`].
+#[derive(Clone, serde::Serialize, serde::Deserialize)]
+#[serde(transparent)]
+pub struct Json(pub serde_json::Value);
+
+impl Debug for Json {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "{}", self.0)
+    }
+}

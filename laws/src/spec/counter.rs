@@ -1,0 +1,49 @@
+//! Counters.
+
+use fastrand::Rng;
+use serde::{Deserialize, Serialize};
+
+use crate::history::History;
+use crate::spec::{Spec, expect};
+
+/// The command of a counter.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub struct CounterCommand {
+    /// The amount, from -3 to 3 but not 0.
+    pub add: i64,
+}
+
+/// A counter: the sum of all amounts.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Counter;
+
+/// A counter whose amounts are positive.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct GrowOnlyCounter;
+
+macro_rules! counter {
+    ($spec:ident, $name:literal, $amounts:expr) => {
+        impl Spec for $spec {
+            type Command = CounterCommand;
+            type Value = i64;
+
+            const NAME: &'static str = $name;
+
+            fn generate(&self, random: &mut Rng) -> CounterCommand {
+                CounterCommand { add: random.choice($amounts).unwrap_or(1) }
+            }
+
+            fn shrink(&self, command: &CounterCommand) -> Vec<CounterCommand> {
+                $amounts.into_iter().take_while(|add| *add != command.add).map(|add| CounterCommand { add }).collect()
+            }
+
+            fn check(&self, history: &History<'_, Self>, value: &i64) -> Result<(), String> {
+                expect(value, &history.iter().map(|edit| edit.command.add).sum())
+            }
+        }
+    };
+}
+
+counter!(Counter, "counter", [1, -1, 2, -2, 3, -3]);
+counter!(GrowOnlyCounter, "grow-only-counter", [1, 2, 3]);

@@ -1,0 +1,84 @@
+//! The interface through which the harness drives a type, in this process or in another.
+
+use serde::Deserialize;
+
+use crate::spec::Spec;
+
+/// The guarantees that a type needs from the network for its updates.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+#[non_exhaustive]
+pub enum Delivery {
+    /// Each update arrives once, after all that its author had seen. Most operation-based types need this.
+    Causal,
+    /// Each update arrives once, in any order.
+    ExactlyOnce,
+    /// Updates arrive in any order and any number of times, as deltas may.
+    AnyOrder,
+}
+
+/// The steps that a type supports, besides edits.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Abilities {
+    pub(crate) delivery: Option<Delivery>,
+    pub(crate) merges: bool,
+    pub(crate) saves: bool,
+    pub(crate) compacts: bool,
+    pub(crate) undoes: bool,
+    pub(crate) measures: bool,
+}
+
+/// The reason that a run has ended.
+#[derive(Clone, Debug)]
+pub(crate) enum Fault {
+    /// The type has broken a law, panicked or reported an error.
+    Violation(String),
+    /// Its program has ended, or has not kept to the protocol.
+    Broken(String),
+    /// Its program does not answer.
+    Hung(String),
+}
+
+impl Fault {
+    pub(crate) fn message(&self) -> &str {
+        let (Self::Violation(message) | Self::Broken(message) | Self::Hung(message)) = self;
+        message
+    }
+}
+
+/// The replicas of a type, by their indexes. Only the methods that its abilities name are called.
+pub(crate) trait Subject<S: Spec> {
+    type Update;
+    type State;
+
+    fn abilities(&self) -> Abilities;
+
+    /// Starts a run with new replicas.
+    fn reset(&mut self, replicas: usize) -> Result<(), Fault>;
+
+    /// Returns `None` if the replica rejects the command.
+    fn edit(&mut self, at: usize, command: &S::Command) -> Result<Option<Self::Update>, Fault>;
+
+    fn read(&mut self, at: usize) -> Result<S::Value, Fault>;
+
+    fn apply(&mut self, at: usize, update: &Self::Update) -> Result<(), Fault>;
+
+    fn state(&mut self, at: usize) -> Result<Self::State, Fault>;
+
+    fn merge(&mut self, at: usize, state: &Self::State) -> Result<(), Fault>;
+
+    /// Saves a replica, and replaces it with what it loads from that.
+    fn reload(&mut self, at: usize) -> Result<(), Fault>;
+
+    fn compact(&mut self, at: usize) -> Result<(), Fault>;
+
+    /// Returns `None` if there is nothing to undo.
+    fn undo(&mut self, at: usize) -> Result<Option<Self::Update>, Fault>;
+
+    fn size(&mut self, at: usize) -> Result<u64, Fault>;
+
+    /// Returns the end of what the type has logged during this run.
+    fn log(&mut self) -> String {
+        String::new()
+    }
+}

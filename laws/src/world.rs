@@ -1,0 +1,290 @@
+//! Runs a schedule, and checks after each step the replica that it has changed.
+
+use std::collections::{BTreeMap, HashMap};
+
+use crate::diagram::{Row, name};
+use crate::history::{EDITS, Edit, History, View};
+use crate::schedule::{Action, REPLICAS, Step};
+use crate::search::Bound;
+use crate::spec::{Spec, shown};
+use crate::subject::{Abilities, Delivery, Fault, Subject};
+
+/// An edit or an undo.
+struct Event<U> {
+    update: U,
+    replica: usize,
+    past: View,
+    /// The number of its row.
+    row: usize,
+}
+
+struct Site<V> {
+    view: View,
+    value: V,
+    /// The value that an undo must restore, while the last step was an edit that changed it.
+    undone: Option<V>,
+}
+
+/// The outcome of a run.
+pub(crate) struct Trace {
+    /// A row for each step that applied, and the indexes of those steps.
+    pub(crate) rows: Vec<Row>,
+    pub(crate) taken: Vec<usize>,
+    pub(crate) edits: usize,
+    pub(crate) fault: Option<Fault>,
+}
+
+struct World<'w, S: Spec, T: Subject<S>> {
+    spec: &'w S,
+    subject: &'w mut T,
+    abilities: Abilities,
+    bound: Option<Bound>,
+    sites: Vec<Site<S::Value>>,
+    events: Vec<Event<T::Update>>,
+    edits: Vec<Edit<S>>,
+    /// The numbers of events, and the states that were set aside with their sources and rows, by label.
+    labels: BTreeMap<usize, usize>,
+    states: BTreeMap<usize, (T::State, View, usize, usize)>,
+    /// The events that the specification cannot judge: undos, and edits of replicas that lacked part of their past.
+    unspecified: View,
+    /// The events that all replicas had at the last compaction. No message from before it arrives any more.
+    stable: View,
+    /// The first value that was read with each set of events, and by whom.
+    values: HashMap<View, (S::Value, usize)>,
+    rows: Vec<Row>,
+}
+
+pub(crate) fn run<S: Spec, T: Subject<S>>(
+    spec: &S,
+    subject: &mut T,
+    bound: Option<Bound>,
+    steps: &[Step<S::Command>],
+) -> Trace {
+    let (sites, events, edits, labels, states, values, rows) = Default::default();
+    let abilities = subject.abilities();
+    let mut world = World {
+        spec,
+        subject,
+        abilities,
+        bound,
+        sites,
+        events,
+        edits,
+        labels,
+        states,
+        unspecified: 0,
+        stable: 0,
+        values,
+        rows,
+    };
+    let mut taken = Vec::new();
+    let outcome = world.start().and_then(|()| {
+        steps.iter().enumerate().try_for_each(|(index, Step(at, action))| {
+            let outcome = world.step(*at, action);
+            taken.resize(world.rows.len(), index);
+            outcome
+        })
+    });
+    Trace { rows: world.rows, taken, edits: world.edits.len(), fault: outcome.err() }
+}
+
+/// Returns the number of values in a value that are neither arrays nor objects.
+fn elements(value: &serde_json::Value) -> u64 {
+    match value {
+        serde_json::Value::Array(all) => all.iter().map(elements).sum(),
+        serde_json::Value::Object(all) => all.values().map(elements).sum(),
+        _ => 1,
+    }
+}
+
+impl<S: Spec, T: Subject<S>> World<'_, S, T> {
+    fn start(&mut self) -> Result<(), Fault> {
+        self.subject.reset(REPLICAS)?;
+        for at in 0..REPLICAS {
+            self.sites.push(Site { view: 0, value: self.subject.read(at)?, undone: None });
+            self.check(at)?;
+        }
+        Ok(())
+    }
+
+    /// Returns whether a set of events has the past of each. With gaps, a type may hold updates back, or show a part.
+    fn is_closed(&self, view: View) -> bool {
+        self.events.iter().enumerate().all(|(number, event)| view >> number & 1 == 0 || event.past & !view == 0)
+    }
+
+    /// Adds the row of a step that is about to be taken.
+    fn begin(&mut self, at: usize, from: Option<usize>, text: String) {
+        let mut values: Vec<String> = self.sites.iter().map(|site| shown(&site.value)).collect();
+        "?".clone_into(&mut values[at]);
+        self.rows.push(Row::new(text, Some(at), from, values));
+    }
+
+    fn step(&mut self, at: usize, action: &Action<S::Command>) -> Result<(), Fault> {
+        let (view, who) = (self.sites[at].view, name(at));
+        match action {
+            Action::Edit(..) | Action::Undo(_) if self.events.len() == EDITS => Ok(()),
+            Action::Edit(label, command) => self.edit(at, *label, command),
+            Action::Undo(label) => self.undo(at, *label),
+            Action::Apply(label) => self.labels.get(label).copied().map_or(Ok(()), |number| self.apply(at, number)),
+            Action::Merge(from) if self.is_closed(self.sites[*from].view) => {
+                self.begin(at, Some(*from), format!("{who} <- state of {}", name(*from)));
+                let state = self.subject.state(*from)?;
+                self.subject.merge(at, &state)?;
+                self.settle(at, view | self.sites[*from].view, "merging a state that has nothing new")
+            }
+            Action::Send(label) if self.is_closed(view) => {
+                self.begin(at, None, format!("{who} sends its state"));
+                self.states.insert(*label, (self.subject.state(at)?, view, at, self.rows.len()));
+                self.settle(at, view, "sending its state")
+            }
+            Action::Receive(label) => {
+                let Some(&(_, sent, from, row)) = self.states.get(label) else { return Ok(()) };
+                self.begin(at, Some(from), format!("{who} <- state of step {row}"));
+                self.subject.merge(at, &self.states[label].0)?;
+                self.settle(at, view | sent, "merging a state that has nothing new")
+            }
+            Action::Reload if self.is_closed(view) => {
+                self.begin(at, None, format!("{who} saves and loads"));
+                self.subject.reload(at)?;
+                self.settle(at, view, "saving and loading")
+            }
+            Action::Compact if self.sites.iter().all(|site| site.view == view) => {
+                self.begin(at, None, format!("{who} compacts"));
+                (self.stable, self.states) = (view, BTreeMap::new());
+                self.subject.compact(at)?;
+                self.settle(at, view, "compaction").and_then(|()| self.measure(at))
+            }
+            Action::Merge(_) | Action::Send(_) | Action::Reload | Action::Compact => Ok(()),
+        }
+    }
+
+    fn edit(&mut self, at: usize, label: usize, command: &S::Command) -> Result<(), Fault> {
+        let (before, number, past) = (self.sites[at].value.clone(), self.events.len(), self.sites[at].view);
+        let Some(command) = self.spec.fit(command, &before, number) else { return Ok(()) };
+        self.begin(at, None, format!("{}: {}", name(at), spoken(&command)));
+        let Some(update) = self.subject.edit(at, &command)? else {
+            self.rows.last_mut().into_iter().for_each(|row| row.step += ", rejected");
+            return self.settle(at, past, "a rejected command");
+        };
+        self.unspecified |= View::from(!self.is_closed(past)) << number;
+        self.edits.push(Edit { command, replica: at, before: before.clone(), number, past });
+        self.record(at, label, update)?;
+        self.sites[at].undone = Some(before).filter(|before| *before != self.sites[at].value);
+        Ok(())
+    }
+
+    fn undo(&mut self, at: usize, label: usize) -> Result<(), Fault> {
+        self.begin(at, None, format!("{}: undo", name(at)));
+        let expected = self.sites[at].undone.take();
+        match self.subject.undo(at)? {
+            Some(update) => {
+                self.unspecified |= 1 << self.events.len();
+                self.record(at, label, update)?;
+            }
+            None => self.settle(at, self.sites[at].view, "an undo that has nothing to undo")?,
+        }
+        match expected.filter(|expected| *expected != self.sites[at].value) {
+            Some(expected) => Err(self
+                .wrong(at, &format!("should read {} after undoing the edit that it has just made", shown(&expected)))),
+            None => Ok(()),
+        }
+    }
+
+    fn record(&mut self, at: usize, label: usize, update: T::Update) -> Result<(), Fault> {
+        let (number, past) = (self.events.len(), self.sites[at].view);
+        self.labels.insert(label, number);
+        self.events.push(Event { update, replica: at, past, row: self.rows.len() });
+        self.settle(at, past | 1 << number, "")
+    }
+
+    fn apply(&mut self, at: usize, number: usize) -> Result<(), Fault> {
+        let (Event { replica, past, row, .. }, view) = (&self.events[number], self.sites[at].view);
+        let is_repeated = view >> number & 1 == 1;
+        let is_allowed = match self.abilities.delivery {
+            Some(Delivery::Causal) => !is_repeated && past & !view == 0,
+            Some(Delivery::ExactlyOnce) => !is_repeated,
+            _ => self.stable >> number & 1 == 0,
+        };
+        if !is_allowed {
+            return Ok(());
+        }
+        self.begin(
+            at,
+            Some(*replica),
+            format!("{} <- update of step {row}{}", name(at), if is_repeated { ", again" } else { "" }),
+        );
+        self.subject.apply(at, &self.events[number].update)?;
+        self.settle(at, view | 1 << number, "applying an update a second time")
+    }
+
+    /// Reads and checks a replica after a step that leaves it with these events. `doing` names the step if it adds none.
+    fn settle(&mut self, at: usize, view: View, doing: &str) -> Result<(), Fault> {
+        let value = self.subject.read(at)?;
+        self.rows.last_mut().into_iter().for_each(|row| row.values[at] = shown(&value));
+        let before = std::mem::replace(&mut self.sites[at], Site { view, value, undone: None });
+        if !self.is_closed(view) {
+            return Ok(());
+        }
+        if before.view == view && before.value != self.sites[at].value {
+            let (from, to) = (shown(&before.value), shown(&self.sites[at].value));
+            return Err(Fault::Violation(format!("{doing} changes the value of {} from {from} to {to}", name(at))));
+        }
+        self.check(at)?;
+        if self.abilities.compacts { Ok(()) } else { self.measure(at) }
+    }
+
+    fn wrong(&self, at: usize, why: &str) -> Fault {
+        Fault::Violation(format!("{} reads {}, but {why}", name(at), shown(&self.sites[at].value)))
+    }
+
+    fn check(&mut self, at: usize) -> Result<(), Fault> {
+        let Site { view, value, .. } = &self.sites[at];
+        if let Some((first, other)) = self.values.get(view) {
+            let diverged = || {
+                format!(
+                    "replicas diverge: with the same edits, {} reads {} and {} reads {}",
+                    name(*other),
+                    shown(first),
+                    name(at),
+                    shown(value)
+                )
+            };
+            return if first == value { Ok(()) } else { Err(Fault::Violation(diverged())) };
+        }
+        self.values.insert(*view, (value.clone(), at));
+        if view & self.unspecified != 0 {
+            return Ok(());
+        }
+        let history = History(self.edits.iter().filter(|edit| view >> edit.number & 1 == 1).collect());
+        self.spec.check(&history, value).map_err(|why| self.wrong(at, &why))
+    }
+
+    fn measure(&mut self, at: usize) -> Result<(), Fault> {
+        let Some(bound) = self.bound else { return Ok(()) };
+        let (size, Site { view, value, .. }) = (self.subject.size(at)?, &self.sites[at]);
+        let limit = bound.base.saturating_add(
+            bound.per_element.saturating_mul(serde_json::to_value(value).map_or(0, |it| elements(&it))),
+        );
+        let why = || {
+            format!(
+                "metadata grows: after {} edits {} has size {size}, and the bound for {} is {limit}",
+                view.count_ones(),
+                name(at),
+                shown(value)
+            )
+        };
+        if size <= limit { Ok(()) } else { Err(Fault::Violation(why())) }
+    }
+}
+
+/// Formats a command for a diagram: `{"set": ["x", 1]}` as `set "x" 1`, and any other shape as its JSON.
+fn spoken(command: &(impl serde::Serialize + std::fmt::Debug)) -> String {
+    let json = serde_json::to_value(command).unwrap_or_default();
+    match json.as_object().filter(|members| members.len() == 1).and_then(|members| members.iter().next()) {
+        Some((verb, serde_json::Value::Array(all))) => {
+            all.iter().fold(verb.escape_debug().to_string(), |text, word| format!("{text} {word}"))
+        }
+        Some((verb, argument)) => format!("{} {argument}", verb.escape_debug()),
+        None => shown(command),
+    }
+}

@@ -1,0 +1,141 @@
+//! A correct set with every capability, and one planted bug for each.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use laws::spec::{self, SetCommand};
+use laws::{Bound, Check, Delivery, Error, Failure, Replica};
+
+type Dot = (u8, u32);
+
+/// The bugs.
+const NONE: u8 = 0;
+const LOSES_COUNTER: u8 = 1;
+const COMPACTS_LIVE: u8 = 2;
+const UNDOES_NOTHING: u8 = 3;
+const KEEPS_TOMBSTONES: u8 = 4;
+const FORGETS_REMOVALS: u8 = 5;
+const PANICS: u8 = 6;
+
+/// Added dots and removed ones. A delta is a set too.
+#[derive(Clone, Default)]
+struct Set<const BUG: u8> {
+    next: Dot,
+    added: BTreeMap<Dot, u32>,
+    removed: BTreeSet<Dot>,
+    /// Each replica's dots up to here are known, and compacted unless they are in `added`.
+    compacted: [u32; 3],
+    inverse: Option<SetCommand>,
+}
+
+impl<const BUG: u8> Replica for Set<BUG> {
+    type Spec = spec::AddWinsSet;
+    type Update = Self;
+
+    fn new(id: u8) -> Self {
+        Self { next: (id, 0), ..Self::default() }
+    }
+
+    fn edit(&mut self, command: &SetCommand) -> Self {
+        let (SetCommand::Add(element) | SetCommand::Remove(element)) = *command else { unreachable!() };
+        let mut delta = Self::default();
+        delta.removed.extend(self.added.iter().filter(|(_, it)| **it == element).map(|(dot, _)| *dot));
+        self.inverse =
+            Some(if delta.removed.is_empty() { SetCommand::Remove(element) } else { SetCommand::Add(element) });
+        if *command == SetCommand::Add(element) {
+            self.next.1 += 1;
+            delta.added.insert(self.next, element);
+        }
+        self.merge(&delta);
+        delta
+    }
+
+    fn read(&self) -> BTreeSet<u32> {
+        assert!(BUG != PANICS || self.added.len() < 2, "too many");
+        self.added.values().copied().collect()
+    }
+}
+
+impl<const BUG: u8> Set<BUG> {
+    fn merge(&mut self, other: &Self) {
+        let is_compacted =
+            |it: &Self, dot: &Dot| dot.1 <= it.compacted[usize::from(dot.0)] && !it.added.contains_key(dot);
+        let news: Vec<_> = other.added.iter().filter(|(dot, _)| !is_compacted(self, dot)).collect();
+        self.added.extend(news);
+        self.removed.extend(&other.removed);
+        self.added.retain(|dot, _| !self.removed.contains(dot) && !is_compacted(other, dot));
+        self.removed.retain(|_| BUG != FORGETS_REMOVALS);
+    }
+
+    fn compact(&mut self) {
+        for (replica, counter) in self.added.keys().chain(&self.removed) {
+            let known = &mut self.compacted[usize::from(*replica)];
+            *known = (*known).max(*counter);
+        }
+        self.removed.retain(|_| BUG == KEEPS_TOMBSTONES);
+        self.added.retain(|dot, _| BUG != COMPACTS_LIVE || dot.1 > 1);
+    }
+
+    fn check() -> Check<Self> {
+        Check::new()
+            .updates(Delivery::AnyOrder, Self::merge)
+            .states(Self::merge)
+            .saving(Self::clone, |id, saved| Self {
+                next: if BUG == LOSES_COUNTER { (id, 0) } else { saved.next },
+                ..saved
+            })
+            .compaction(Self::compact)
+            .undo(|it| it.inverse.take().filter(|_| BUG != UNDOES_NOTHING).map(|inverse| it.edit(&inverse)))
+            .bounded(|it| it.added.len() + it.removed.len(), Bound { base: 0, per_element: 3 })
+    }
+}
+
+#[track_caller]
+fn failure<R: Replica>(check: Check<R>) -> Failure {
+    let Err(Error::Failed(failure)) = check.try_run() else { panic!("the bug was not found") };
+    *failure
+}
+
+#[track_caller]
+fn finds<R: Replica>(check: Check<R>, headline: &str, last_step: &str, most_steps: usize) {
+    let failure = failure(check);
+    let (rows, text) = (&failure.diagram.rows, failure.to_string());
+    assert!(
+        text.starts_with(headline) && rows.last().unwrap().step.contains(last_step) && rows.len() <= most_steps,
+        "{text}"
+    );
+}
+
+#[test]
+fn a_correct_type_passes_with_everything() {
+    Set::<NONE>::check().run();
+}
+
+#[test]
+fn each_capability_finds_its_bug() {
+    finds(Set::<LOSES_COUNTER>::check(), "a reads", "add", 4);
+    finds(Set::<COMPACTS_LIVE>::check(), "compaction changes the value of", "compacts", 5);
+    finds(Set::<UNDOES_NOTHING>::check(), "a reads", "undo", 2);
+    finds(Set::<KEEPS_TOMBSTONES>::check(), "metadata grows", "compacts", 8);
+    finds(Set::<PANICS>::check(), "the type panics at laws/tests/all/capabilities.rs", "", 3);
+}
+
+#[test]
+fn a_type_gets_only_the_delivery_that_it_asks_for() {
+    let with = |delivery| Check::<Set<FORGETS_REMOVALS>>::new().updates(delivery, Set::merge);
+    with(Delivery::Causal).run();
+    finds(with(Delivery::ExactlyOnce), "replicas diverge", "<- update of step 1", 4);
+    finds(with(Delivery::AnyOrder), "", "<- update of step 1", 4);
+    assert!(matches!(Check::<Set<NONE>>::new().try_run(), Err(Error::Unusable(_))));
+}
+
+#[test]
+fn a_saved_failure_fails_until_the_bug_is_fixed() {
+    let saved = failure(Set::<COMPACTS_LIVE>::check()).saved;
+    let replayed =
+        |replay: fn(&str)| *std::panic::catch_unwind(|| replay(&saved)).unwrap_err().downcast::<String>().unwrap();
+    Set::<NONE>::check().replay(&saved);
+    assert!(replayed(|saved| Set::<COMPACTS_LIVE>::check().replay(saved)).starts_with("compaction changes"));
+    assert!(
+        replayed(|saved| Check::<Set<NONE>>::new().states(Set::merge).replay(saved)).contains("needs a type that can")
+    );
+}

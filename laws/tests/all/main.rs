@@ -1,0 +1,7 @@
+//! The harness against planted bugs, other people's types, and programs that misbehave.
+
+#![allow(clippy::unwrap_used, reason = "a test may stop at what should not be")]
+
+mod capabilities;
+mod crdts_crate;
+mod programs;

@@ -1,0 +1,191 @@
+//! `dotted-laws` with programs: the tutorial's, misbehaving ones, and libraries from npm.
+
+use std::path::Path;
+use std::process::Command;
+
+const ROOT: &str = env!("CARGO_MANIFEST_DIR");
+
+/// Runs `dotted-laws` in a directory, and returns its exit status and all its output.
+fn laws(directory: impl AsRef<Path>, flags: &str, program: &[&str]) -> (i32, String) {
+    let mut command = Command::new(env!("CARGO_BIN_EXE_dotted-laws"));
+    let output = command.args(flags.split(' ')).arg("--").args(program).current_dir(directory).output().unwrap();
+    (output.status.code().unwrap(), String::from_utf8([output.stdout, output.stderr].concat()).unwrap())
+}
+
+#[track_caller]
+fn assert_says((status, output): (i32, String), wanted: i32, parts: &[&str]) {
+    assert!(status == wanted && parts.iter().all(|part| output.contains(part)), "{status}: {output}");
+}
+
+/// Returns the code blocks of a language in a document.
+fn blocks<'d>(document: &'d str, language: &str) -> Vec<&'d str> {
+    document
+        .split("```")
+        .skip(1)
+        .step_by(2)
+        .filter_map(|block| block.strip_prefix(language)?.strip_prefix('\n'))
+        .collect()
+}
+
+/// A shell script that answers as an empty counter, and runs `edit` in place of an answer to that.
+fn script(edit: &str) -> String {
+    format!(
+        r#"while read -r line; do case "$line" in
+            *hello*) echo '{{"result": {{"ops": ["apply"], "delivery": "causal"}}}}' ;;
+            *edit*) {edit} ;;
+            *) printf '\r\n{{"result": 0}}\r\n' ;;
+        esac; done"#
+    )
+}
+
+#[test]
+fn a_program_that_misbehaves_gets_an_error_with_its_step() {
+    let check = |edit| laws(ROOT, "check --spec counter --timeout-ms 1500", &["sh", "-c", &script(edit)]);
+    assert_says(
+        check("echo oops >&2; exit 3"),
+        2,
+        &["ended (exit status: 3)", r#""op":"edit""#, "*   1 a: add 1", "oops"],
+    );
+    assert_says(check(":"), 2, &["has not answered", "does not flush", ": add "]);
+    assert_says(check(r"printf 'debug \033[2J\n'"), 2, &[r"printed `debug \u{1b}[2J`", "*   1 a: add 1"]);
+    assert_says(check(r#"echo '{"value": 1}'"#), 2, &["expected one line such as"]);
+    assert_says(check(r#"echo '{"error": "no way"}'"#), 1, &["reports an error: \"no way\"", "*   1 a: add 1"]);
+    assert_says(check(r#"echo '{"rejected": true}'"#), 2, &["nothing was checked"]);
+    assert_says(laws(ROOT, "check --spec counter", &["sh", "-c", "exec cat /dev/zero"]), 2, &["longer than 16 MiB"]);
+    assert_says(
+        laws(ROOT, "check --spec list", &["sh", "-c", &script(":")]),
+        2,
+        &["the result of `read` is 0", "expected a sequence"],
+    );
+    assert_says(
+        laws(ROOT, "check --spec counter --max-size 9", &["sh", "-c", &script(":")]),
+        2,
+        &["needs the operation `size`"],
+    );
+    assert_says(laws(ROOT, "check --spec counter", &["no-such-program"]), 2, &["cannot start no-such-program"]);
+    assert_says(laws(ROOT, "check --spec counter", &["true"]), 2, &["ended", "hello"]);
+}
+
+#[test]
+fn a_failure_is_saved_replayed_and_drawn() {
+    let (folder, ignores) = (tempfile::tempdir().unwrap(), script(r#"echo '{"result": "<script>"}'"#));
+    let run = |flags: &str| laws(&folder, flags, &["sh", "-c", &ignores]);
+    assert_says(run("check --spec counter --save saved.json"), 1, &["a reads 0, but should read 1"]);
+    assert_says(run("replay saved.json --html page.html"), 1, &["a reads 0, but should read 1"]);
+    assert_says(run(r#"check --commands [{"say":"<b>"}] --runs 20"#), 0, &["passed: converges, 20 schedules"]);
+    let page = std::fs::read_to_string(folder.path().join("page.html")).unwrap();
+    assert!(page.contains("<th>a: add 1</th>") && !page.contains("http"));
+    let saved = std::fs::read_to_string(folder.path().join("saved.json")).unwrap();
+    let utf16 = format!("\u{feff}{saved}").encode_utf16().flat_map(u16::to_le_bytes).collect();
+    let damaged = [
+        ("[[0,", "[[3,", "replicas are 0 to 2"),
+        ("counter", "x", "no specification"),
+        ("\"add\"", "\"x\"", "step is invalid"),
+        ("{", "", "not a saved failure"),
+    ];
+    let damaged = damaged.map(|(old, new, why)| (saved.replacen(old, new, 1).into_bytes(), 2, why));
+    for (bytes, status, why) in damaged.into_iter().chain([(utf16, 1, "should read 1")]) {
+        std::fs::write(folder.path().join("edited.json"), bytes).unwrap();
+        assert_says(run("replay edited.json"), status, &[why]);
+    }
+}
+
+#[test]
+fn text_stays_text_in_a_page() {
+    let row = laws::Row::new("<b>".to_owned(), Some(0), None, vec!["</td><script>".to_owned()]);
+    let page = laws::Diagram::new("<i>".to_owned(), vec![row]).to_html();
+    assert!(!page.contains("<b>") && !page.contains("<i>") && page.matches("<script>").count() == 1);
+}
+
+#[test]
+fn the_examples_of_the_readme_are_short() {
+    let examples = blocks(include_str!("../../README.md"), "rust");
+    assert!(examples.len() >= 3 && examples.iter().all(|example| example.lines().count() <= 25));
+}
+
+/// Returns a part of the tutorial: its program, the diagram of its failure, and the program after its fix.
+fn tutorial(language: &str, part: usize) -> [String; 3] {
+    let text = include_str!("../../TUTORIAL.md");
+    let (program, fix) = (blocks(text, language)[0], blocks(text, "diff")[part]);
+    let side = |sign| fix.lines().find_map(|line| line.strip_prefix(sign)).unwrap();
+    [program.to_owned(), blocks(text, "text")[part].to_owned(), program.replace(side('-'), side('+'))]
+}
+
+#[test]
+#[ignore = "long: builds a crate"]
+fn the_rust_register_of_the_tutorial_shows_its_bug_and_passes_once_fixed() {
+    let (folder, [program, drawn, fixed]) = (tempfile::tempdir().unwrap(), tutorial("rust", 0));
+    let cargo = |arguments: &[&str]| {
+        let mut command = Command::new(env!("CARGO"));
+        let output = command
+            .args(arguments)
+            .env("CARGO_TARGET_DIR", folder.path().join("target"))
+            .current_dir(&folder)
+            .output()
+            .unwrap();
+        (output.status.code().unwrap(), String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned())
+    };
+    let test = |program: &str| {
+        std::fs::write(folder.path().join("tests/register.rs"), program).unwrap();
+        cargo(&["test"])
+    };
+    assert_says(cargo(&["init", "--lib", "--name", "register", "--vcs", "none"]), 0, &[]);
+    assert_says(cargo(&["add", "--dev", "laws", "--path", ROOT, "--no-default-features"]), 0, &[]);
+    std::fs::create_dir(folder.path().join("tests")).unwrap();
+    let failed = test(&program);
+    let replay = failed.1.lines().find(|line| line.starts_with(".replay(")).unwrap_or_default().to_owned();
+    assert_says(failed, 101, &[&drawn]);
+    assert_says(test(&program.replace(".run()", &replay)), 101, &[&drawn]);
+    for program in [fixed.replace(".run()", &replay), fixed.replace("Causal", "AnyOrder"), fixed] {
+        assert_says(test(&program), 0, &["is_a_crdt ... ok"]);
+    }
+}
+
+#[test]
+#[ignore = "needs python3"]
+fn the_python_set_of_the_tutorial_shows_its_bug_and_passes_once_fixed() {
+    let (folder, [program, drawn, fixed]) = (tempfile::tempdir().unwrap(), tutorial("python", 1));
+    let run = |program: &str, flags| {
+        std::fs::write(folder.path().join("my_set.py"), program).unwrap();
+        laws(&folder, flags, &["python3", "my_set.py"])
+    };
+    std::fs::copy(format!("{ROOT}/adapters/laws.py"), folder.path().join("laws.py")).unwrap();
+    assert_says(run(&program, "check --spec add-wins-set --save failure.json --html failure.html"), 1, &[&drawn]);
+    assert_says(run(&fixed, "replay failure.json"), 0, &["passed"]);
+    assert_says(run(&fixed, "check --spec add-wins-set"), 0, &["passed: add-wins-set, 1000 schedules"]);
+    assert_says(run(&fixed, "check --spec remove-wins-set"), 1, &["should read"]);
+}
+
+#[test]
+#[ignore = "needs python3, Chromium and playwright"]
+fn the_page_steps_through_a_failure() {
+    let (folder, row) = (tempfile::tempdir().unwrap(), |at, from| {
+        laws::Row::new("step".to_owned(), Some(at), from, vec!["1".to_owned(); 2])
+    });
+    let page = folder.path().join("page.html");
+    std::fs::write(&page, laws::Diagram::new("wrong".to_owned(), vec![row(0, None), row(1, Some(0))]).to_html())
+        .unwrap();
+    assert!(Command::new("python3").arg(format!("{ROOT}/tests/page.py")).arg(page).status().unwrap().success());
+}
+
+/// Runs each row of the table in FINDINGS.md that names a program, and the findings without the harness.
+#[test]
+#[ignore = "needs npm"]
+fn libraries_from_npm_behave_as_documented() {
+    let foreign = format!("{ROOT}/foreign");
+    let succeeds = |line: &str| Command::new("sh").args(["-c", line]).current_dir(&foreign).status().unwrap().success();
+    assert!(succeeds("npm install --silent --no-audit --no-fund --no-package-lock && node findings.mjs"));
+    let rows = include_str!("../../FINDINGS.md")
+        .lines()
+        .map(|line| line.split('|').map(|cell| cell.trim_matches([' ', '`'])).collect::<Vec<_>>());
+    let rows: Vec<_> = rows.filter(|cells| cells.get(2).is_some_and(|program| program.contains(".mjs "))).collect();
+    assert!(rows.len() > 10);
+    for row in rows {
+        let program: Vec<&str> = ["node"].into_iter().chain(row[2].split(' ')).collect();
+        assert_says(
+            laws(&foreign, &format!("check --runs 200 --spec {}", row[3]), &program),
+            i32::from(row[4] != "passes"),
+            &[],
+        );
+    }
+}
