@@ -19,6 +19,7 @@ use crate::document::{Replica, State};
 use crate::{Options, Shared, lock};
 
 const CONNECT_TIME: Duration = Duration::from_secs(5);
+const TOKEN_TIME: Duration = Duration::from_secs(15);
 /// The silence after which a node counts as lost; it sends a heartbeat every ten seconds. The time doubles whenever it has
 /// passed, because a large message may take longer on a slow link.
 const SILENT_TIME: Duration = Duration::from_secs(25);
@@ -61,7 +62,10 @@ async fn stay_connected(shared: &Shared, options: &Options) {
 async fn connect(node: &str, options: &Options) -> Result<Socket, Failure> {
     let mut request = ClientRequestBuilder::new(node.parse()?).with_sub_protocol(SUBPROTOCOL);
     if let Some(fetch) = options.token.clone() {
-        let token = tokio::task::spawn_blocking(move || fetch()).await?.map_err(|why| format!("no token: {why}"))?;
+        let fetched = timeout(TOKEN_TIME, tokio::task::spawn_blocking(move || fetch())).await;
+        let token = fetched
+            .map_err(|_| "no token: the function has not returned")??
+            .map_err(|why| format!("no token: {why}"))?;
         request = request.with_sub_protocol(format!("bearer.{}", token.trim()));
     }
     let (config, tls) =

@@ -268,3 +268,52 @@ fn mutated_bytes_are_refused_or_merged_by_all() {
     }
     assert!((seeds / 20..seeds / 2).contains(&accepted), "{accepted}");
 }
+
+#[test]
+fn a_device_is_not_synced_while_the_node_lacks_edits_that_it_got_from_there() {
+    let (mut node, mut reader, mut author) = (Node::default(), device(1), Author::default());
+    for value in ["backed up", "lost"] {
+        let part = node.hub.edit(&mut author, 1, |doc| doc.set(value)).unwrap();
+        node.store(part);
+    }
+    let is_missing =
+        |it: &Device<Memory>| matches!(it.status(), Status::Failed(why) if why.kind == ProblemKind::Missing);
+    let (mut subscription, lost) = (node.sync(&mut reader).0, node.parts.pop().unwrap());
+    node.load();
+    node.pull(&mut subscription).iter().for_each(|message| reader.receive(message));
+    assert!(is_missing(&reader));
+    let mut subscription = node.sync(&mut reader).0;
+    assert!(is_missing(&reader));
+    node.parts.push(lost);
+    node.load();
+    node.pull(&mut subscription).iter().for_each(|message| reader.receive(message));
+    assert_eq!(reader.status(), Status::Synced);
+}
+
+#[test]
+fn a_device_uploads_the_edits_of_a_thousand_starts() {
+    let (mut node, mut bytes) = (Node::default(), Memory::default());
+    for start in 0..1_100_u128 {
+        let mut device = Device::open(Copied(&mut bytes), || 1, move || Ok(start.to_le_bytes())).unwrap();
+        device.edit(|doc| doc.add(1)).unwrap();
+    }
+    node.sync(&mut device_in(bytes, 255));
+    assert_eq!(node.hub.json().to_value(), json!(1_100));
+}
+
+/// A storage that always looks like a copy, so that each start takes a new actor.
+struct Copied<'m>(&'m mut Memory);
+
+impl crdt::Storage for Copied<'_> {
+    fn load(&mut self) -> std::io::Result<Option<crdt::Loaded>> {
+        Ok(self.0.load()?.map(|loaded| crdt::Loaded { is_original: false, ..loaded }))
+    }
+
+    fn append(&mut self, bytes: &[u8]) -> std::io::Result<()> {
+        self.0.append(bytes)
+    }
+
+    fn replace(&mut self, bytes: &[u8]) -> std::io::Result<()> {
+        self.0.replace(bytes)
+    }
+}

@@ -4,6 +4,7 @@ import { concat } from "./engine.js";
 
 const SUBPROTOCOL = "dotted.v1";
 const CONNECT_MS = 5_000;
+const TOKEN_MS = 15_000;
 /** A node sends a heartbeat every ten seconds. The time doubles whenever it has passed: a large message may take longer. */
 const SILENT_MS = 25_000;
 const LONGEST_PAUSE_MS = 10_000;
@@ -90,6 +91,7 @@ export class Connection {
     const [attempt, url] = [++this.#attempt, this.options.nodes[this.#node]!];
     const ifCurrent = <Event>(handle: (event: Event) => void) => (event: Event) => void (attempt === this.#attempt && handle(event));
     this.#beganMs = Date.now();
+    this.#after(TOKEN_MS, () => this.#fail("no token: the function has not returned"));
     try {
       const token = typeof this.options.token === "function" ? await this.options.token() : this.options.token;
       if (attempt !== this.#attempt) return;

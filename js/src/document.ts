@@ -1,7 +1,7 @@
 import { type Channel, type Connection, pauseMs } from "./connection.js";
 import { type Draft, type Path, record } from "./draft.js";
 import { Emitter } from "./emitter.js";
-import { type Json, call } from "./engine.js";
+import { type Json, type JsonInput, call } from "./engine.js";
 import type { Log, Storage, Unread } from "./storage.js";
 
 /** A change to one place. The changes of one event apply in order. `isLocal` is false for those of another tab. */
@@ -14,7 +14,7 @@ export type Change = { path: Path; isLocal: boolean } & (
 /** The reason that a document does not sync. It keeps its edits and tries again. */
 export type Problem = "unavailable" | "forbidden" | "too-large" | "invalid" | "wrong-type" | "missing" | "actor-reused" | "storage";
 
-/** The sync state. With `synced`, the key's write quorum holds every edit of this device. */
+/** The sync state. With `synced`, the key's write quorum holds every edit that this device has. */
 export type Status = { state: "offline" | "syncing" | "synced" | "deleted" } | { state: "failed"; problem: Problem; message: string };
 
 /** Another device that has the document open. `user` is the subject of its token. */
@@ -42,7 +42,7 @@ export class Document extends Emitter<DocumentEvents> {
   #isStale = true;
   #isReloaded = false;
   #closed?: Promise<void>;
-  #presence: Json = null;
+  #presence: JsonInput = null;
   #status: Status = { state: "offline" };
   #peers: Peer[] = [];
   #retry?: ReturnType<typeof setTimeout>;
@@ -116,7 +116,7 @@ export class Document extends Emitter<DocumentEvents> {
   }
 
   /** Shows the other devices a value for as long as this one is connected. It is not stored. `null` shows none. */
-  setPresence(state: Json): Promise<void> {
+  setPresence(state: JsonInput): Promise<void> {
     return this.#turn(() => (this.#call("presence", state), void (this.#presence = state)));
   }
 

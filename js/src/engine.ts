@@ -3,6 +3,9 @@
 /** Any JSON value. Integers are exact up to 2^53. */
 export type Json = null | boolean | number | string | Json[] | { [key: string]: Json };
 
+/** A value to store. `object` admits types that are declared as interfaces; the contents are checked at run time. */
+export type JsonInput = Json | object;
+
 interface Exports {
   memory: WebAssembly.Memory;
   reserve(length: number): number;
@@ -11,6 +14,7 @@ interface Exports {
 
 let engine: Exports | undefined;
 let loading: Promise<void> | undefined;
+const LONE_SURROGATE = /\p{Surrogate}/u;
 const encoder = new TextEncoder();
 const decoder = new TextDecoder();
 
@@ -37,11 +41,14 @@ export function init(bytes?: BufferSource): Promise<void> {
 
 /** Like `JSON.stringify`, but fails on what that would silently change. A member that is `undefined` is left out. */
 export function stringify(value: unknown): string {
-  return JSON.stringify([value], function (this: unknown, _: string, inner: unknown) {
+  return JSON.stringify([value], function (this: unknown, key: string, inner: unknown) {
     const isLost = inner === undefined ? Array.isArray(this) : typeof inner === "function" || typeof inner === "symbol";
     const isEmptied = inner instanceof Map || inner instanceof Set;
     if (isLost || isEmptied || (typeof inner === "number" && !Number.isFinite(inner))) {
       throw new TypeError(`${String(inner)} is not a JSON value`);
+    }
+    if (LONE_SURROGATE.test(key) || (typeof inner === "string" && LONE_SURROGATE.test(inner))) {
+      throw new TypeError("a string holds half of a surrogate pair, which is not Unicode text");
     }
     return inner;
   }).slice(1, -1);

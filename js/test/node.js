@@ -77,6 +77,42 @@ test("a bad edit changes nothing", async () => {
   await assert.rejects(document.synced(AbortSignal.timeout(10)), /offline/);
 });
 
+test("a step does not replace a value of another type", async () => {
+  const [document] = await open("g", { online: false });
+  const value = { l: [{ a: 1 }], n: 5, s: "plain" };
+  let late;
+  await document.edit((draft) => (late = draft).set([], value));
+  const steps = [
+    [/index must be a number/, "set", ["l", "0"], 9],
+    [/push at \["n"\]: expected array, found number/, "push", ["n"], 1],
+    [/expected number, found string/, "add", ["s"], 1],
+    [/JSON.TOTEXT/, "splice", ["s"], 0, 0, "x"],
+    [/surrogate/, "set", ["s"], "🦀".slice(1)],
+  ];
+  for (const [why, name, ...given] of steps) await assert.rejects(document.edit((draft) => draft[name](...given)), why);
+  await document.edit((draft) => [["n", "x", "y"], ["l", "0", "a"], ["q", "x", "y"]].forEach((path) => draft.remove(path)));
+  assert.throws(() => late.set([], 1), /only until/);
+  assert.deepEqual(document.value, value);
+});
+
+test("devices edit a string together once the backend has made it a text", async () => {
+  await command("JSON.SET", "h", "$", '{"s":"hello"}');
+  await command("JSON.TOTEXT", "h", "$.s");
+  const both = [await open("h"), await open("h")];
+  for (const [document, client] of both) await document.synced().then(() => client.setOnline(false));
+  await both[0][0].edit((draft) => draft.splice(["s"], 0, 0, "<"));
+  await both[1][0].edit((draft) => draft.splice(["s"], 5, 0, ">"));
+  both.forEach(([, client]) => client.setOnline(true));
+  await until(() => both.every(([document]) => document.get(["s"]) === "<hello>"));
+});
+
+test("a token function that never returns is asked again", async () => {
+  let asked = 0;
+  const [document] = await open("i", { token: () => (asked++ === 0 ? new Promise(() => {}) : "") });
+  await document.synced();
+  assert.equal(asked, 2);
+});
+
 test("an edit that cannot be stored is rejected and never sent", async () => {
   const [storage, disk] = [inMemory(), { isFull: false }];
   const failing = async (key) => {

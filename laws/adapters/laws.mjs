@@ -1,28 +1,28 @@
 // Serves a CRDT to dotted-laws. Copy this file next to yours, and call `serve` with your class.
+import { Console } from "node:console";
 import { createInterface } from "node:readline";
+import { deserialize, serialize } from "node:v8";
 
 const OPTIONAL = ["apply", "state", "merge", "save", "load", "compact", "undo", "size"];
 
 /** Return it from `edit` to skip a command. */
 export const REJECTED = Symbol("rejected");
 
-// Bytes travel as base64 and come back as bytes. A Set travels as an array, and a Map as an object.
-function encode(key, value) {
-  if (this[key] instanceof Uint8Array) return { base64: Buffer.from(this[key]).toString("base64") };
-  return value instanceof Set ? [...value] : value instanceof Map ? Object.fromEntries(value) : value;
-}
-const decode = (_, value) => (typeof value?.base64 === "string" ? new Uint8Array(Buffer.from(value.base64, "base64")) : value);
+// A Set is read as an array, and a Map as an object. Updates and states come back as by `structuredClone`.
+const plain = (_, value) => (value instanceof Set ? [...value] : value instanceof Map ? Object.fromEntries(value) : value);
+const unpack = (text) => text && structuredClone(deserialize(Buffer.from(text, "base64")));
 
 /** The class takes a replica's id, and has `edit`, `read` and any of the OPTIONAL methods. */
 export async function serve(Replica, delivery = "causal") {
   const replicas = [];
-  console.log = console.error; // so that logging does no harm
+  globalThis.console = new Console(process.stderr); // so that logging does no harm
   for await (const line of createInterface({ input: process.stdin })) {
-    const { op, replica, args } = JSON.parse(line, decode);
+    const { op, replica, args } = JSON.parse(line);
     let result = null;
-    if (op === "hello") result = { ops: OPTIONAL.filter((name) => name in Replica.prototype), delivery };
+    if (op === "hello") result = { ops: OPTIONAL.filter((name) => typeof new Replica(0)[name] === "function"), delivery };
     else if (op === "new") replicas[replica] = new Replica(replica);
-    else result = (await replicas[replica][op](...args)) ?? null;
-    process.stdout.write(`${JSON.stringify(result === REJECTED ? { rejected: true } : { result }, encode)}\n`);
+    else result = (await replicas[replica][op](...(op === "edit" ? args : args.map(unpack)))) ?? null;
+    if (result !== null && result !== REJECTED && !["hello", "read", "size"].includes(op)) result = serialize(result).toString("base64");
+    process.stdout.write(`${JSON.stringify(result === REJECTED ? { rejected: true } : { result }, plain)}\n`);
   }
 }

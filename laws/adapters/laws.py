@@ -1,5 +1,6 @@
 """Serves a CRDT to dotted-laws. Copy this file next to yours, and call `serve` with your class."""
 import json
+import pickle
 import sys
 from typing import Any
 
@@ -14,17 +15,18 @@ def serve(replica_class: Any, delivery: str = "causal") -> None:
     """The class takes a replica's id, and has `edit`, `read` and any of the OPTIONAL methods."""
     replicas: dict[int, Any] = {}
     output, sys.stdout = sys.stdout, sys.stderr  # so that `print` does no harm
-    for line in sys.stdin:
-        request = json.loads(line)
-        op, replica = request["op"], request["replica"]
+    for request in map(json.loads, sys.stdin):
+        op, replica, args = request["op"], request["replica"], request["args"]
         answer: dict[str, Any] = {"result": None}
         try:
             if op == "hello":
                 answer["result"] = {"ops": [it for it in OPTIONAL if hasattr(replica_class, it)], "delivery": delivery}
             elif op == "new":
                 replicas[replica] = replica_class(replica)
-            else:
-                answer["result"] = getattr(replicas[replica], op)(*request["args"])
+            else:  # Updates and states are pickled, so that they come back with their types.
+                args = args if op == "edit" else [it and pickle.loads(bytes.fromhex(it)) for it in args]
+                result = getattr(replicas[replica], op)(*args)
+                answer["result"] = result if op in ("read", "size") or result is None else pickle.dumps(result).hex()
         except Rejected:
             answer = {"rejected": True}
-        print(json.dumps(answer, default=list), file=output, flush=True)  # a set travels as an array
+        print(json.dumps(answer, default=list), file=output, flush=True)  # a set is read as an array

@@ -1,10 +1,10 @@
-// Automerge under dotted-laws: node automerge.mjs counter|map|conflicts|list|text
+// Automerge under dotted-laws: node automerge.mjs counter|map|conflicts|list|text [naive]
 
 import * as A from "@automerge/automerge";
 
-import { serve } from "../adapters/laws.mjs";
+import { REJECTED, serve } from "../adapters/laws.mjs";
 
-const kind = process.argv[2];
+const [kind, isNaive] = process.argv.slice(2);
 // All replicas start from one change that creates the containers.
 const start = A.save(A.from({ counter: new A.Counter(), map: {}, list: [], text: "" }, { actor: "ff" }));
 
@@ -15,6 +15,8 @@ class Replica {
   }
 
   edit({ add, set, insert, remove }) {
+    // Automerge does not write the value that a key shows again.
+    if (set && this.doc.map[set[0]] === set[1] && !isNaive) return REJECTED;
     this.doc = A.change(this.doc, { time: 0 }, (doc) => {
       if (add) doc.counter.increment(add);
       else if (set) doc.map[set[0]] = set[1];
@@ -29,7 +31,7 @@ class Replica {
   read() {
     const { counter, map, list, text } = this.doc;
     if (kind !== "conflicts") return { counter: counter.value, map, list, text: [...text] }[kind];
-    return Object.fromEntries(Object.keys(map).map((key) => [key, Object.values(A.getConflicts(map, key) ?? [map[key]])]));
+    return Object.fromEntries(Object.keys(map).map((key) => [key, new Set(Object.values(A.getConflicts(map, key) ?? [map[key]]))]));
   }
 
   apply(change) {

@@ -35,3 +35,25 @@ import * as Y from "yjs";
   history.undo();
   assert.equal(after.getText("t").toString(), "");
 }
+
+// Automerge: writing the value that a key has does not win over a concurrent removal.
+{
+  const start = A.change(A.init(), (doc) => (doc.x = 0));
+  const removed = A.change(A.clone(start), (doc) => delete doc.x);
+  const write = (value) => A.merge(A.change(A.clone(start), (doc) => (doc.x = value)), removed).x;
+  assert.deepEqual([write(1), write(0)], [1, undefined]);
+}
+
+// Loro: a snapshot lacks an update that came before its predecessor.
+{
+  const [a, b] = [new LoroDoc(), new LoroDoc()];
+  const [first, second] = ["1", "2"].map((letter) => {
+    const from = a.oplogVersion();
+    a.getText("t").push(letter);
+    return a.export({ mode: "update", from });
+  });
+  assert.ok(b.import(second).pending);
+  const restarted = LoroDoc.fromSnapshot(b.export({ mode: "snapshot" }));
+  [b, restarted].forEach((doc) => doc.import(first));
+  assert.deepEqual([b, restarted].map((doc) => doc.getText("t").toString()), ["12", "1"]);
+}

@@ -1,17 +1,18 @@
-// Loro under dotted-laws: node loro.mjs Counter|Map|List|MovableList|Text
+// Loro under dotted-laws: node loro.mjs Counter|Map|List|MovableList|Text [naive]
 
 import { LoroDoc, UndoManager } from "loro-crdt";
 
-import { serve } from "../adapters/laws.mjs";
+import { REJECTED, serve } from "../adapters/laws.mjs";
 
-const kind = process.argv[2];
+const [kind, isNaive] = process.argv.slice(2);
 
 class Replica {
   constructor(id) {
     this.doc = new LoroDoc();
     this.doc.setPeerId(id + 1);
     this.type = this.doc[`get${kind}`]("root");
-    this.load();
+    this.pending = [];
+    this.load([]);
   }
 
   /** Returns the update that `change` makes. */
@@ -28,7 +29,7 @@ class Replica {
       else if (set) this.type.set(...set);
       else if (insert) this.type.insert(...insert);
       else this.type.delete(remove, 1);
-    });
+    }) ?? REJECTED;
   }
 
   read() {
@@ -36,7 +37,7 @@ class Replica {
   }
 
   apply(update) {
-    this.doc.import(update);
+    if (this.doc.import(update).pending && !isNaive) this.pending.push(update);
   }
 
   state() {
@@ -47,14 +48,15 @@ class Replica {
     this.apply(state);
   }
 
+  // A snapshot lacks the updates that wait for others.
   save() {
-    return this.state();
+    return [this.state(), ...this.pending];
   }
 
   // An undo manager that exists during the load would undo the loaded edits too.
   load(saved) {
     this.history?.free();
-    if (saved) this.apply(saved);
+    saved.forEach((update) => this.apply(update));
     this.history = new UndoManager(this.doc, { mergeInterval: 0 });
   }
 

@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 use crate::diagram::{Diagram, Row};
 use crate::history::EDITS;
 use crate::schedule::{Action, REPLICAS, Step};
+use crate::search::Bound;
 use crate::spec::Spec;
 use crate::subject::Fault;
 
@@ -50,12 +51,14 @@ pub(crate) struct Saved<Steps> {
     pub(crate) spec: String,
     #[serde(default)]
     headline: String,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) bound: Option<Bound>,
     steps: Steps,
 }
 
 impl Saved<serde_json::Value> {
-    pub(crate) fn write<S: Spec>(headline: &str, steps: &[Step<S::Command>]) -> String {
-        let saved = Saved { format: FORMAT, spec: S::NAME.to_owned(), headline: headline.to_owned(), steps };
+    pub(crate) fn write<S: Spec>(headline: &str, bound: Option<Bound>, steps: &[Step<S::Command>]) -> String {
+        let saved = Saved { format: FORMAT, spec: S::NAME.to_owned(), headline: headline.to_owned(), bound, steps };
         serde_json::to_string(&saved).unwrap_or_else(|why| format!("the commands cannot be saved as JSON: {why}"))
     }
 

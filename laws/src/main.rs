@@ -121,7 +121,13 @@ impl Job<'_> {
         if is_terminal {
             eprint!("\x1b[K");
         }
-        outcome.map(|()| say(format_args!("passed: {}, {runs} schedules with {}", S::NAME, program.capabilities())))
+        outcome?;
+        let bound = if max_size.is_some() { ", a bound on size" } else { "" };
+        say(format_args!("passed: {}, {runs} schedules with {}{bound}", S::NAME, program.capabilities()));
+        if program.rejected() > 0 {
+            say(format_args!("The program rejected {} commands, which were not tested.", program.rejected()));
+        }
+        Ok(())
     }
 }
 
@@ -153,7 +159,8 @@ fn read(path: &Path) -> Result<String, Error> {
 fn report(failure: &Failure, save: Option<&Path>, html: Option<&Path>) -> u8 {
     say(failure);
     if let Some(seed) = failure.seed {
-        say(format_args!("\nFound with --seed {seed}. --save FILE keeps it for `replay`, and --html FILE draws it."));
+        let hint = save.or(html).map_or(" --save FILE keeps it for `replay`, and --html FILE draws it.", |_| "");
+        say(format_args!("\nFound with --seed {seed}.{hint}"));
     }
     let mut status = 1 + u8::from(failure.is_of_program);
     for (path, contents) in [(save, format!("{}\n", failure.saved)), (html, failure.diagram.to_html())] {

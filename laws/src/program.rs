@@ -7,8 +7,10 @@ use std::time::Duration;
 
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
+use serde_json::Value;
 use serde_json::value::RawValue;
 
+use crate::diagram::name;
 use crate::program::child::{Child, excerpt};
 use crate::search::{Error, Search, Settings};
 use crate::spec::Spec;
@@ -63,6 +65,7 @@ pub struct Program {
     timeout: Duration,
     child: Child,
     abilities: Abilities,
+    rejected: u64,
 }
 
 impl Program {
@@ -73,7 +76,7 @@ impl Program {
     /// [`Error::Unusable`] if it cannot be started, or does not answer as the protocol says.
     pub fn start(command: Vec<OsString>, timeout: Duration) -> Result<Self, Error> {
         let child = Child::start(&command).map_err(Error::Unusable)?;
-        let mut program = Self { command, timeout, child, abilities: Abilities::default() };
+        let mut program = Self { command, timeout, child, abilities: Abilities::default(), rejected: 0 };
         match program.greet().map_err(|fault| fault.message().to_owned()).and_then(|hello| hello.abilities()) {
             Ok(abilities) => program.abilities = abilities,
             Err(why) => return Err(Error::Unusable(format!("{why}\n{}", program.child.log()).trim_end().to_owned())),
@@ -98,6 +101,12 @@ impl Program {
             .join(", ")
     }
 
+    /// Returns the number of commands that the program has rejected.
+    #[must_use]
+    pub fn rejected(&self) -> u64 {
+        self.rejected
+    }
+
     /// Searches for a failure. `progress` is told the number of schedules that have passed.
     ///
     /// # Errors
@@ -117,7 +126,7 @@ impl Program {
     fn greet(&mut self) -> Result<Hello, Fault> {
         let timeout = self.timeout.max(Duration::from_secs(10));
         let answer = self.exchange(r#"{"op":"hello","replica":null,"args":[1]}"#, timeout)?;
-        decode("hello", answer.as_deref().unwrap_or(RawValue::NULL))
+        self.decode("hello", answer.as_deref().unwrap_or(RawValue::NULL))
     }
 
     /// Sends a request, and returns the result, or `None` if the program rejects it.
@@ -150,14 +159,23 @@ impl Program {
     /// Like [`Self::ask`], for an operation that cannot be rejected.
     fn call(&mut self, op: &str, at: usize, argument: Option<&RawValue>) -> Result<Box<RawValue>, Fault> {
         self.ask(op, at, argument)?
-            .ok_or_else(|| Fault::Broken(format!("the program rejects `{op}`, and may reject only `edit`")))
+            .ok_or_else(|| self.child.give_up(format!("the program rejects `{op}`, and may reject only `edit`")))
+    }
+
+    /// Decodes a result. A program with a wrong one is ended, because its answers may be out of step.
+    fn decode<T: DeserializeOwned>(&mut self, op: &str, result: &RawValue) -> Result<T, Fault> {
+        let wrong = |why| self.child.give_up(format!("the result of `{op}` is {}: {why}", excerpt(result.get())));
+        serde_json::from_str(result.get()).and_then(serde_json::from_value).map_err(wrong)
     }
 }
 
-fn decode<T: DeserializeOwned>(op: &str, result: &RawValue) -> Result<T, Fault> {
-    let wrong =
-        |why: serde_json::Error| Fault::Broken(format!("the result of `{op}` is {}: {why}", excerpt(result.get())));
-    serde_json::from_str(result.get()).and_then(serde_json::from_value).map_err(wrong)
+/// Returns the total length of the arrays in a value.
+fn listed(value: &Value) -> usize {
+    match value {
+        Value::Array(all) => all.len() + all.iter().map(listed).sum::<usize>(),
+        Value::Object(all) => all.values().map(listed).sum(),
+        _ => 0,
+    }
 }
 
 impl<S: Spec> Subject<S> for Program {
@@ -178,11 +196,16 @@ impl<S: Spec> Subject<S> for Program {
     }
 
     fn edit(&mut self, at: usize, command: &S::Command) -> Result<Option<Self::Update>, Fault> {
-        self.ask("edit", at, Some(command))
+        self.ask("edit", at, Some(command)).inspect(|update| self.rejected += u64::from(update.is_none()))
     }
 
     fn read(&mut self, at: usize) -> Result<S::Value, Fault> {
-        decode("read", &self.call("read", at, None)?)
+        let result = self.call("read", at, None)?;
+        let (given, value): (Value, S::Value) = (self.decode("read", &result)?, self.decode("read", &result)?);
+        if serde_json::to_value(&value).is_ok_and(|decoded| listed(&decoded) < listed(&given)) {
+            return Err(Fault::Violation(format!("{} reads {given}, but a set has each element once", name(at))));
+        }
+        Ok(value)
     }
 
     fn apply(&mut self, at: usize, update: &Self::Update) -> Result<(), Fault> {
@@ -212,7 +235,7 @@ impl<S: Spec> Subject<S> for Program {
     }
 
     fn size(&mut self, at: usize) -> Result<u64, Fault> {
-        decode("size", &self.call("size", at, None)?)
+        self.call("size", at, None).and_then(|size| self.decode("size", &size))
     }
 
     fn log(&mut self) -> String {

@@ -85,7 +85,16 @@ pub(crate) fn draw<S: Spec>(spec: &S, abilities: Abilities, length: usize, rando
         // A replica often takes several steps in a row.
         at = if random.u8(..3) == 0 { at } else { random.usize(..REPLICAS) };
         let action = match random.u8(..24) {
-            roll if roll < edits => Action::Edit(label, spec.generate(random)),
+            roll if roll < edits => Action::Edit(
+                label,
+                match steps.last() {
+                    // It often repeats a command, as in typing.
+                    Some(Step(author, Action::Edit(_, command))) if *author == at && random.bool() => {
+                        S::Command::clone(command)
+                    }
+                    _ => spec.generate(random),
+                },
+            ),
             20 if abilities.saves => Action::Reload,
             21 | 22 if abilities.undoes && mix == 1 => Action::Undo(label),
             23 if abilities.compacts => {

@@ -19,7 +19,7 @@ const LONG_EVERY: u64 = 25;
 const LONG_STEPS: usize = 250;
 
 /// A bound on the size of a replica, in the unit in which it measures itself. It must not depend on the number of edits.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct Bound {
     /// The size that is allowed in any case. There are three replicas.
     pub base: u64,
@@ -112,32 +112,33 @@ impl<S: Spec, T: Subject<S>> Search<'_, S, T> {
         let mut edits = 0;
         for run in 0..self.settings.runs {
             let seed = self.settings.seed.wrapping_add(run);
-            let is_long = self.settings.bound.is_some() && seed % LONG_EVERY == LONG_EVERY - 1;
+            let is_long = self.settings.bound.is_some() && seed.is_multiple_of(LONG_EVERY);
             let length = if is_long { LONG_STEPS } else { 4 + (seed % 24) as usize };
             let steps = schedule::draw(self.spec, self.subject.abilities(), length, &mut Rng::with_seed(seed));
-            edits += self.run(&steps).map_err(|found| Self::failure(self.shrink(*found), Some(seed)))?;
+            edits += self
+                .run(&steps)
+                .map_err(|found| self.shrink(*found))
+                .map_err(|found| self.failure(found, Some(seed)))?;
             progress(run + 1);
         }
-        if edits > 0 {
-            Ok(())
-        } else {
-            Err(Error::Unusable("no command was accepted, so nothing was checked".to_owned()))
-        }
+        require_edits(edits > 0)
     }
 
-    /// Runs a saved failure, and then syncs all replicas.
+    /// Runs a saved failure, and then syncs all replicas. Its bound on size holds unless the settings have one.
     pub(crate) fn replay(&mut self, saved: &str) -> Result<(), Error> {
+        self.settings.bound = self.settings.bound.or(Saved::read(saved).map_err(Error::Unusable)?.bound);
         self.check_abilities()?;
         let (mut steps, abilities) = (Saved::steps::<S>(saved).map_err(Error::Unusable)?, self.subject.abilities());
         if let Some(lacking) = steps.iter().find_map(|step| step.1.lacks(abilities)) {
             return Err(Error::Unusable(format!("the saved failure needs a type that can {lacking}")));
         }
         schedule::sync(&mut steps, abilities, false);
-        self.run(&steps).map(drop).map_err(|found| Self::failure(*found, None))
+        let edits = self.run(&steps).map_err(|found| self.failure(*found, None))?;
+        require_edits(edits > 0 || !steps.iter().any(|step| matches!(step.1, Action::Edit(..))))
     }
 
-    fn failure(found: Found<S::Command>, seed: Option<u64>) -> Error {
-        let saved = Saved::write::<S>(found.fault.message(), &found.steps);
+    fn failure(&self, found: Found<S::Command>, seed: Option<u64>) -> Error {
+        let saved = Saved::write::<S>(found.fault.message(), self.settings.bound, &found.steps);
         Error::Failed(Box::new(Failure::new(found.fault, found.trace.rows, saved, seed, found.log)))
     }
 
@@ -158,6 +159,10 @@ impl<S: Spec, T: Subject<S>> Search<'_, S, T> {
             }
         }
     }
+}
+
+fn require_edits(has_any: bool) -> Result<(), Error> {
+    if has_any { Ok(()) } else { Err(Error::Unusable("no command was accepted, so nothing was checked".to_owned())) }
 }
 
 /// Returns the schedules that are one reduction away, the largest reductions first.

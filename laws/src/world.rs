@@ -143,7 +143,7 @@ impl<S: Spec, T: Subject<S>> World<'_, S, T> {
                 self.subject.merge(at, &self.states[label].0)?;
                 self.settle(at, view | sent, "merging a state that has nothing new")
             }
-            Action::Reload if self.is_closed(view) => {
+            Action::Reload => {
                 self.begin(at, None, format!("{who} saves and loads"));
                 self.subject.reload(at)?;
                 self.settle(at, view, "saving and loading")
@@ -154,7 +154,7 @@ impl<S: Spec, T: Subject<S>> World<'_, S, T> {
                 self.subject.compact(at)?;
                 self.settle(at, view, "compaction").and_then(|()| self.measure(at))
             }
-            Action::Merge(_) | Action::Send(_) | Action::Reload | Action::Compact => Ok(()),
+            Action::Merge(_) | Action::Send(_) | Action::Compact => Ok(()),
         }
     }
 

@@ -1,6 +1,6 @@
 //! [`Device`], an app's replica of one document.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Deref;
 use std::sync::mpsc::{Receiver, channel};
 use std::{fmt, io};
@@ -26,7 +26,7 @@ pub enum Status {
     Offline,
     /// Edits are on their way in either direction.
     Syncing,
-    /// The key's write quorum holds every edit of this device, and the device has all that the node has told it of.
+    /// The key's write quorum holds every edit that this device has, and the device has all that the node has told it of.
     Synced,
     /// The document was deleted. The device keeps its last value and refuses edits until it is reset.
     Deleted,
@@ -106,7 +106,9 @@ struct Link {
     limit_bytes: usize,
     /// The changes that a quorum holds. `None` until the node has said.
     stored: Option<Version>,
-    proved: Vec<ActorId>,
+    /// The changes that the device had before the node first said so. The node must have all that others made.
+    expected: Version,
+    proved: BTreeSet<ActorId>,
     /// Whether an upload, or the request for a digest, awaits its answer.
     is_waiting: bool,
     digest: Option<Digest<Json>>,
@@ -193,6 +195,17 @@ impl<T: Storage> Device<T> {
         Ok(self.editable()?.edit(change)?)
     }
 
+    /// Like [`Self::edit`], for a change that may fail with an error of the application.
+    ///
+    /// # Errors
+    /// Those of [`Self::edit`].
+    pub fn try_edit<R, E: From<Error<ActorId>> + From<DeviceError>>(
+        &mut self,
+        change: impl FnOnce(&mut Edit<'_, Json>) -> Result<R, E>,
+    ) -> Result<R, E> {
+        self.editable()?.try_edit(change)
+    }
+
     /// Reverts the latest edit, as [`Durable::undo`] does.
     ///
     /// # Errors
@@ -260,6 +273,11 @@ impl<T: Storage> Device<T> {
         match &self.link {
             _ if self.note.is_deleted => Status::Deleted,
             Some(Link { problem: Some(problem), .. }) => Status::Failed(problem.clone()),
+            Some(Link { stored: Some(stored), expected, .. })
+                if !expected.beyond(stored).only(|actor| !self.note.secrets.contains_key(actor)).is_empty() =>
+            {
+                Status::Failed(ProblemKind::Missing.because("the cluster lacks edits that this device has got from it"))
+            }
             Some(Link { stored: Some(stored), .. }) => {
                 match stored.beyond(ours).is_empty() && self.unconfirmed(stored).is_empty() {
                     true => Status::Synced,
@@ -277,10 +295,11 @@ impl<T: Storage> Device<T> {
 
     /// Starts a subscription to the key. No message of an earlier one may be received after this.
     pub fn connect(&mut self, key: &[u8]) {
-        let open = Up::Open(key, self.note.lives.clone(), self.durable.unflushed_history().version.clone());
+        let expected = self.durable.unflushed_history().version.clone();
+        let open = Up::Open(key, self.note.lives.clone(), expected.clone());
         let presence = Some(Up::Presence(&self.presence)).filter(|_| !self.presence.is_empty());
-        self.link =
-            Some(Link { outbox: [open].iter().chain(&presence).map(Up::to_bytes).collect(), ..Link::default() });
+        let outbox = [open].iter().chain(&presence).map(Up::to_bytes).collect();
+        self.link = Some(Link { outbox, expected, ..Link::default() });
     }
 
     /// Ends the subscription, and returns the message that tells the node so.
@@ -314,8 +333,7 @@ impl<T: Storage> Device<T> {
             return Ok(());
         }
         for (actor, secret) in &self.note.secrets {
-            if own.of(actor).count > 0 && !link.proved.contains(actor) {
-                link.proved.push(*actor);
+            if own.of(actor).count > 0 && link.proved.insert(*actor) {
                 link.outbox.push(Up::Prove(*secret).to_bytes());
             }
         }
@@ -376,7 +394,10 @@ impl<T: Storage> Device<T> {
             }
             Down::AskDigest => link.outbox.push(Up::Digest(&self.durable.state().digest().to_bytes()).to_bytes()),
             Down::Digest(digest) => (link.digest, link.is_waiting) = (Some(Digest::from_bytes(digest)?), false),
-            Down::Deleted => (self.note.is_deleted, link.stored, link.is_waiting) = (true, None, false),
+            Down::Deleted => {
+                (self.note.is_deleted, link.stored, link.is_waiting) = (true, None, false);
+                link.expected = self.durable.unflushed_history().version.clone();
+            }
             Down::Presence(id, user, state) => match serde_json::from_slice(state) {
                 Ok(state) => drop(link.peers.insert(id, Peer { user: String::from_utf8_lossy(user).into(), state })),
                 Err(_) => drop(link.peers.remove(&id)),

@@ -4,6 +4,8 @@
 //! part = 00 change ..  |  01 version snapshot
 //! ```
 
+use std::collections::BTreeSet;
+
 use causal::{ActorId, CausalContext, DecodeError, Reader, Reason};
 
 use crate::durable::minter;
@@ -122,7 +124,7 @@ impl Hub {
             return;
         }
         while let Err(twice) = self.replica.state_mut().check(&state.to_delta()) {
-            let others = without(state.context(), &[twice.0.actor]);
+            let others = without(state.context(), &[twice.0.actor].into());
             if others == *state.context() {
                 return;
             }
@@ -261,7 +263,7 @@ impl Hub {
     }
 
     /// Merges a device's change and appends it to `part`, unless the hub has it.
-    fn accept(&mut self, change: Change, actors: &[ActorId], part: &mut Vec<u8>) -> Result<(), Problem> {
+    fn accept(&mut self, change: Change, actors: &BTreeSet<ActorId>, part: &mut Vec<u8>) -> Result<(), Problem> {
         let (ours, head) = (self.history.version.of(&change.actor), change.head());
         if !actors.contains(&change.actor) {
             Err(ProblemKind::Forbidden.because("a device can upload only its own edits"))
@@ -284,7 +286,7 @@ impl Hub {
 
     /// Checks that a delta writes only as these actors, builds only on what exists, and could come from an edit. Replicas
     /// might merge any other differently.
-    fn check(&mut self, delta: &Delta<Json>, actors: &[ActorId]) -> Result<(), Problem> {
+    fn check(&mut self, delta: &Delta<Json>, actors: &BTreeSet<ActorId>) -> Result<(), Problem> {
         let state = self.replica.state();
         if !without(&delta.context().minus(state.context()), actors).is_empty()
             || !state.has_anchors_of(delta.touched())
@@ -316,7 +318,7 @@ fn is_sound(state: &mut State<Json>, delta: &Delta<Json>) -> bool {
     count == inside.len() && state.retired.first_unknown(&others).is_none()
 }
 
-fn without(context: &CausalContext<ActorId>, actors: &[ActorId]) -> CausalContext<ActorId> {
+fn without(context: &CausalContext<ActorId>, actors: &BTreeSet<ActorId>) -> CausalContext<ActorId> {
     let mut others = CausalContext::new();
     context.runs().filter(|(actor, _)| !actors.contains(actor)).for_each(|(actor, run)| others.insert_run(*actor, run));
     others

@@ -30,7 +30,7 @@ pub enum ProblemKind {
     Invalid,
     /// The key holds another type.
     WrongType,
-    /// An edit builds on edits of others that the cluster does not have.
+    /// The device has edits of others that the cluster does not have.
     Missing,
     /// The device's storage was rolled back or copied unnoticed, and edited since. Only a reset ends this.
     ActorReused,

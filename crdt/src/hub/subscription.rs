@@ -1,14 +1,16 @@
 //! A node's end of one open document, and the requests that it sends to the key's coordinator.
 
+use std::collections::BTreeSet;
+
 use causal::{ActorBytes as _, ActorId, DecodeError, Reader};
 
 use crate::bytes::{put_counted, put_varint};
 use crate::hub::message::{Down, Lives, MAX_PRESENCE_BYTES, Up, Version, actor_of, read_lives, write_lives};
 use crate::hub::problem::{Problem, ProblemKind};
 
-/// The most actors that one subscription may prove, and the longest message that opens one.
-const MAX_ACTORS: usize = 1_024;
+/// The longest message that opens a subscription, and the most actors that one may prove: as many as that message can name.
 const MAX_OPEN_BYTES: usize = 1024 * 1024;
+const MAX_ACTORS: usize = MAX_OPEN_BYTES / 23;
 
 /// A pull or a push. It holds all that the coordinator needs, so any node can answer it, and it can be repeated.
 #[derive(Debug, Default)]
@@ -18,7 +20,7 @@ pub struct Request<'r> {
     pub(super) version: Version,
     pub(super) wants_digest: bool,
     /// For a push: the actors that the device has proved to be.
-    pub(super) actors: Vec<ActorId>,
+    pub(super) actors: BTreeSet<ActorId>,
     /// The upload of a push, or the device's digest in a pull.
     pub(super) body: &'r [u8],
 }
@@ -123,7 +125,7 @@ pub struct Subscription {
     sent: Version,
     /// The version that the device knows the cluster to have. `None` before the first answer, and after a deletion.
     told: Option<Version>,
-    actors: Vec<ActorId>,
+    actors: BTreeSet<ActorId>,
     /// The device's digest, until a pull has used it.
     digest: Vec<u8>,
     has_asked_digest: bool,
@@ -145,7 +147,7 @@ impl Subscription {
                 );
             }
             Up::Prove(secret) => {
-                self.actors.push(actor_of(&secret));
+                self.actors.insert(actor_of(&secret));
                 Task::None
             }
             Up::Create | Up::Changes(_) | Up::Patch(..) => {
@@ -204,6 +206,10 @@ impl Subscription {
                 self.sent.join(uploaded);
                 self.owes_done = true;
                 return None;
+            }
+            // The device learns what the node has by connecting again.
+            Down::Have(version) if self.told.as_ref().is_some_and(|told| !told.beyond(version).is_empty()) => {
+                return Some(Down::Problem(ProblemKind::Missing.because("the node lacks edits that it has confirmed")));
             }
             Down::Have(version) => {
                 let (is_first, told) = (self.told.is_none(), self.told.get_or_insert_default());

@@ -45,7 +45,7 @@ impl<T: Subject> fmt::Display for Failure<T> {
         if !guilty.is_empty() {
             writeln!(f, "dots involved: {}", guilty.into_iter().collect::<Vec<_>>().join(", "))?;
         }
-        writeln!(f, "for `laws::replay`: {:?}", self.steps)?;
+        writeln!(f, "for `crdt::laws::replay`: {:?}", self.steps)?;
         match self.seed {
             Some(seed) => write!(f, "to reproduce: run this test with CRDT_LAWS_SEED={seed}"),
             None => write!(f, "to reproduce: run this test again (found by exhaustive search)"),

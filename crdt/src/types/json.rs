@@ -315,18 +315,33 @@ impl<A: Actor> Edit<'_, Json<A>> {
         }
     }
 
-    /// Removes the member or element at a path. With an empty path the value becomes `null`.
+    /// Removes the member or element at a path. With an empty path the value becomes `null`. A path through a missing
+    /// member changes nothing.
     ///
     /// # Errors
-    /// Those of [`Self::at`].
+    /// Those of [`Self::index`] and [`Self::set`].
     pub fn remove_at(&mut self, path: &[PathSegment]) -> Result<(), Error<A>> {
         match path {
             [] => self.clear(),
-            [parent @ .., PathSegment::Index(index)] => self.at(parent, |it| {
-                it.index(*index)?;
-                it.array().remove(*index)
-            }),
-            [parent @ .., name] => self.at(parent, |it| it.remove(name.to_string())),
+            [PathSegment::Index(index)] => self.index(*index).map(drop).and_then(|()| self.array().remove(*index)),
+            [PathSegment::Index(index), rest @ ..] => self.index(*index)?.remove_at(rest),
+            [name] => self.remove(name.to_string()),
+            [name, rest @ ..] if self.kind() == Some(Atom::Object) => self.key(name.to_string()).remove_at(rest),
+            _ => Ok(()),
+        }
+    }
+
+    /// Returns the type of the value, including this edit's changes: `null`, `boolean`, `number`, `string`, `text`, `array`
+    /// or `object`.
+    pub fn type_name(&mut self) -> &'static str {
+        match self.kind() {
+            None | Some(Atom::Null) => "null",
+            Some(Atom::Bool(_)) => "boolean",
+            Some(Atom::Integer(_) | Atom::Large(_) | Atom::Float(_)) => "number",
+            Some(Atom::String(_)) => "string",
+            Some(Atom::Text) => "text",
+            Some(Atom::Array) => "array",
+            Some(Atom::Object) => "object",
         }
     }
 

@@ -1,12 +1,13 @@
 //! The operations on a document. Its storage is a queue of writes, which the caller stores before it sends any message.
 
+use std::error::Error;
 use std::io;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::{Receiver, Sender, channel};
 
 use crdt::hub::{Device, Secret, Status};
 use crdt::prelude::EditError;
-use crdt::{ChangeEvent, ChangeKind, Edit, Json, Loaded, PathSegment, Storage, Unit};
+use crdt::{ChangeEvent, ChangeKind, Edit, Json, Loaded, MAX_DEPTH, PathSegment, Storage, Unit};
 use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
 
@@ -65,34 +66,55 @@ fn path_value(path: &[PathSegment]) -> Value {
         .collect()
 }
 
-/// One step of an edit, at its place.
-type Step<'v> = Box<dyn Fn(&mut Edit<'_, Json>) -> Result<(), EditError> + 'v>;
+/// Refuses to replace a value of another type than the wanted one. `null` may become anything.
+fn require(place: &mut Edit<'_, Json>, wanted: &str) -> Result<(), String> {
+    match place.type_name() {
+        found if found == wanted || found == "null" => Ok(()),
+        "string" if wanted == "text" => Err("found a plain string; make it a text with setText or JSON.TOTEXT".into()),
+        "array" if wanted == "object" => Err("found an array, whose index must be a number".into()),
+        found => Err(format!("expected {wanted}, found {found}")),
+    }
+}
 
-/// Decodes `[name, path, argument ..]`.
-fn step(step: &Value) -> Result<Step<'_>, &'static str> {
-    let (place, first, second) = (path(&step[1])?, &step[2], &step[3]);
-    let inner: Step<'_> = match text(&step[0])? {
-        "remove" => return Ok(Box::new(move |root| root.remove_at(&place))),
-        "set" => Box::new(|it| it.set(first.clone())),
-        "setText" => text(first).map(|text| -> Step<'_> { Box::new(move |it| it.set_text(text)) })?,
-        "add" => match (first.as_i64(), first.as_f64().ok_or("an amount must be a number")?) {
-            (Some(whole), _) => Box::new(move |it| it.add(whole)),
-            (None, amount) => Box::new(move |it| it.add_float(amount)),
-        },
-        "push" => Box::new(|it| it.array().push()?.set(first.clone())),
-        "insert" => {
-            index(first).map(|at| -> Step<'_> { Box::new(move |it| it.array().insert(at)?.set(second.clone())) })?
+/// Executes `[name, path, argument ..]`, of whose path `rest` is left.
+fn execute(step: &Value, rest: &[PathSegment], it: &mut Edit<'_, Json>) -> Result<(), Box<dyn Error>> {
+    let (first, second) = (&step[2], &step[3]);
+    Ok(match (text(&step[0])?, rest) {
+        _ if rest.len() > MAX_DEPTH.into() => Err(EditError::TooDeep),
+        ("remove", _) => it.remove_at(rest),
+        (_, [PathSegment::Index(index), rest @ ..]) => return execute(step, rest, &mut it.index(*index)?),
+        (_, [name, rest @ ..]) => {
+            require(it, "object")?;
+            return execute(step, rest, &mut it.key(name.to_string()));
         }
-        "move" => {
-            let (from, to) = (index(first)?, index(second)?);
-            Box::new(move |it| it.array().move_to(from, to))
+        ("set", []) => it.set(first.clone()),
+        ("setText", []) => it.set_text(text(first)?),
+        ("add", []) => {
+            require(it, "number")?;
+            let amount = first.as_f64().ok_or("an amount must be a number")?;
+            if let Some(whole) = first.as_i64() { it.add(whole) } else { it.add_float(amount) }
         }
-        _ => {
-            let (at, removed, inserted) = (index(first)?, index(second)?, text(&step[4])?);
-            Box::new(move |it| it.text().splice(Unit::Utf16, at..at.saturating_add(removed), inserted))
+        ("splice", []) => {
+            require(it, "text")?;
+            let at = index(first)?;
+            it.text().splice(Unit::Utf16, at..at.saturating_add(index(second)?), text(&step[4])?)
         }
-    };
-    Ok(Box::new(move |root| root.at(&place, &*inner)))
+        (name, []) => {
+            require(it, "array")?;
+            match name {
+                "push" => it.array().push()?.set(first.clone()),
+                "insert" => it.array().insert(index(first)?)?.set(second.clone()),
+                _ => it.array().move_to(index(first)?, index(second)?),
+            }
+        }
+    }?)
+}
+
+fn edit(steps: &Value, root: &mut Edit<'_, Json>) -> Result<(), Box<dyn Error>> {
+    steps.as_array().into_iter().flatten().try_for_each(|step| {
+        let name = text(&step[0])?;
+        Ok(execute(step, &path(&step[1])?, root).map_err(|why| format!("{name} at {}: {why}", step[1]))?)
+    })
 }
 
 fn event(change: ChangeEvent) -> Value {
@@ -124,7 +146,7 @@ fn status(status: Status) -> Value {
 
 impl Document {
     /// Opens the stored bytes. The request has a random seed for the secrets of its actors.
-    pub(crate) fn open(request: &Value, bytes: &[u8]) -> Result<Self, Box<dyn std::error::Error>> {
+    pub(crate) fn open(request: &Value, bytes: &[u8]) -> Result<Self, Box<dyn Error>> {
         let loaded =
             (!bytes.is_empty()).then(|| Loaded { bytes: bytes.to_vec(), is_original: request["isOriginal"] == true });
         let ((sender, writes), mut seed) = (channel(), Sha256::digest(text(&request["seed"])?));
@@ -154,10 +176,7 @@ impl Document {
             "redo" => return Ok(device.redo()?.into()),
             "follow" => return Ok(device.follow(bytes).into()),
             "poll" => return Ok(self.poll(blobs)),
-            "edit" => {
-                let steps = argument.as_array().into_iter().flatten().map(step).collect::<Result<Vec<_>, _>>()?;
-                device.edit(|root| steps.iter().try_for_each(|step| step(root)))?;
-            }
+            "edit" => device.try_edit(|root| edit(argument, root))?,
             "reset" => device.reset()?,
             "presence" => device.set_presence(argument)?,
             "connect" => device.connect(text(argument)?.as_bytes()),

@@ -6,7 +6,7 @@ use fastrand::Rng;
 use serde::{Deserialize, Serialize};
 
 use crate::history::History;
-use crate::spec::register::{expect_one_of, unique};
+use crate::spec::register::{drawn, expect_one_of, fitted};
 use crate::spec::{Spec, expect};
 
 const KEYS: [&str; 2] = ["x", "y"];
@@ -20,7 +20,7 @@ fn key(random: &mut Rng) -> String {
 #[serde(rename_all = "kebab-case")]
 #[non_exhaustive]
 pub enum MapCommand {
-    /// Sets a key to a value that no other command of the run writes.
+    /// Sets a key to 0, or to a value that no other command of the run writes.
     Set(String, u32),
     /// Removes a key that is there.
     Remove(String),
@@ -69,14 +69,22 @@ macro_rules! map {
             const NAME: &'static str = $name;
 
             fn generate(&self, random: &mut Rng) -> MapCommand {
-                if random.u8(..3) == 0 { MapCommand::Remove(key(random)) } else { MapCommand::Set(key(random), 0) }
+                if random.u8(..3) == 0 {
+                    MapCommand::Remove(key(random))
+                } else {
+                    MapCommand::Set(key(random), drawn(random))
+                }
             }
 
             fn fit(&self, command: &MapCommand, before: &Self::Value, number: usize) -> Option<MapCommand> {
                 match command {
-                    MapCommand::Set(key, _) => Some(MapCommand::Set(key.clone(), unique(number))),
+                    MapCommand::Set(key, value) => Some(MapCommand::Set(key.clone(), fitted(*value, number))),
                     MapCommand::Remove(key) => before.contains_key(key).then(|| command.clone()),
                 }
+            }
+
+            fn shrink(&self, command: &MapCommand) -> Vec<MapCommand> {
+                if let MapCommand::Set(key, 0) = command { vec![MapCommand::Set(key.clone(), 1)] } else { Vec::new() }
             }
 
             fn check(&self, history: &History<'_, Self>, value: &Self::Value) -> Result<(), String> {

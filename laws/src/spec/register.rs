@@ -12,7 +12,7 @@ use crate::spec::{Spec, expect, shown};
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub struct RegisterCommand {
-    /// The value, which no other command of the run writes.
+    /// The value: 0, or one that no other command of the run writes.
     pub write: u32,
 }
 
@@ -46,12 +46,16 @@ macro_rules! register {
 
             const NAME: &'static str = $name;
 
-            fn generate(&self, _: &mut Rng) -> RegisterCommand {
-                RegisterCommand { write: 0 }
+            fn generate(&self, random: &mut Rng) -> RegisterCommand {
+                RegisterCommand { write: drawn(random) }
             }
 
-            fn fit(&self, _: &RegisterCommand, _: &$value, number: usize) -> Option<RegisterCommand> {
-                Some(RegisterCommand { write: unique(number) })
+            fn fit(&self, command: &RegisterCommand, _: &$value, number: usize) -> Option<RegisterCommand> {
+                Some(RegisterCommand { write: fitted(command.write, number) })
+            }
+
+            fn shrink(&self, command: &RegisterCommand) -> Vec<RegisterCommand> {
+                Vec::from_iter((command.write == 0).then_some(RegisterCommand { write: 1 }))
             }
 
             fn check(&self, history: &History<'_, Self>, value: &$value) -> Result<(), String> {
@@ -61,9 +65,14 @@ macro_rules! register {
     };
 }
 
-/// Returns the value that an edit writes: 2, 1, 4, 3 and so on, so that the greatest is not always the latest.
-pub(super) fn unique(number: usize) -> u32 {
-    (number as u32 ^ 1) + 1
+/// Draws 0, which a run may write several times, or 1, which stands for a new value.
+pub(super) fn drawn(random: &mut Rng) -> u32 {
+    random.u32(..4).min(1)
+}
+
+/// Returns the value that an edit writes. New ones are 2, 1, 4, 3 and so on, so that the greatest is not always the latest.
+pub(super) fn fitted(drawn: u32, number: usize) -> u32 {
+    if drawn == 0 { 0 } else { (number as u32 ^ 1) + 1 }
 }
 
 register!(MultiValueRegister, "multi-value-register", BTreeSet<u32>, |value, latest| expect(value, &latest));

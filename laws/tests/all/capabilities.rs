@@ -139,3 +139,49 @@ fn a_saved_failure_fails_until_the_bug_is_fixed() {
         replayed(|saved| Check::<Set<NONE>>::new().states(Set::merge).replay(saved)).contains("needs a type that can")
     );
 }
+
+/// A register that applies writes in the order of their times, and holds those back that come early.
+#[derive(Clone)]
+struct Register<const SKIPS_ZERO: bool> {
+    id: u8,
+    applied: BTreeSet<(usize, u8, u32)>,
+    held: Vec<(usize, u8, u32)>,
+}
+
+impl<const SKIPS_ZERO: bool> Replica for Register<SKIPS_ZERO> {
+    type Spec = spec::LwwRegister;
+    type Update = Option<(usize, u8, u32)>;
+
+    fn new(id: u8) -> Self {
+        Self { id, applied: BTreeSet::new(), held: Vec::new() }
+    }
+
+    fn edit(&mut self, command: &spec::RegisterCommand) -> Self::Update {
+        let is_skipped = SKIPS_ZERO && command.write == 0;
+        let write = (!is_skipped).then_some((self.applied.len(), self.id, command.write));
+        self.apply(&write);
+        write
+    }
+
+    fn read(&self) -> Option<u32> {
+        self.applied.last().map(|write| write.2)
+    }
+}
+
+impl<const SKIPS_ZERO: bool> Register<SKIPS_ZERO> {
+    fn apply(&mut self, write: &Option<(usize, u8, u32)>) {
+        self.held.extend(write);
+        while let Some(due) = self.held.iter().position(|write| write.0 <= self.applied.len()) {
+            self.applied.insert(self.held.remove(due));
+        }
+    }
+}
+
+#[test]
+fn a_restart_must_keep_held_updates_and_zero_is_a_value() {
+    let check = || Check::<Register<false>>::new().updates(Delivery::ExactlyOnce, Register::apply);
+    check().saving(Register::clone, |_, saved| saved).run();
+    let forgets = failure(check().saving(Register::clone, |_, saved| Register { held: Vec::new(), ..saved }));
+    assert!(forgets.to_string().contains("saves and loads"));
+    finds(Check::<Register<true>>::new().updates(Delivery::Causal, Register::apply), "a reads null", "write 0", 1);
+}

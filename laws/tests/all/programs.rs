@@ -62,6 +62,11 @@ fn a_program_that_misbehaves_gets_an_error_with_its_step() {
         2,
         &["needs the operation `size`"],
     );
+    assert_says(
+        laws(ROOT, "check --spec add-wins-set", &["sh", "-c", &script(":").replace(": 0}", ": [1, 1]}")]),
+        1,
+        &["a reads [1,1], but a set has each element once"],
+    );
     assert_says(laws(ROOT, "check --spec counter", &["no-such-program"]), 2, &["cannot start no-such-program"]);
     assert_says(laws(ROOT, "check --spec counter", &["true"]), 2, &["ended", "hello"]);
 }
@@ -72,6 +77,8 @@ fn a_failure_is_saved_replayed_and_drawn() {
     let run = |flags: &str| laws(&folder, flags, &["sh", "-c", &ignores]);
     assert_says(run("check --spec counter --save saved.json"), 1, &["a reads 0, but should read 1"]);
     assert_says(run("replay saved.json --html page.html"), 1, &["a reads 0, but should read 1"]);
+    let rejects = script(r#"echo '{"rejected": true}'"#);
+    assert_says(laws(&folder, "replay saved.json", &["sh", "-c", &rejects]), 2, &["nothing was checked"]);
     assert_says(run(r#"check --commands [{"say":"<b>"}] --runs 20"#), 0, &["passed: converges, 20 schedules"]);
     let page = std::fs::read_to_string(folder.path().join("page.html")).unwrap();
     assert!(page.contains("<th>a: add 1</th>") && !page.contains("http"));
@@ -154,6 +161,31 @@ fn the_python_set_of_the_tutorial_shows_its_bug_and_passes_once_fixed() {
     assert_says(run(&fixed, "replay failure.json"), 0, &["passed"]);
     assert_says(run(&fixed, "check --spec add-wins-set"), 0, &["passed: add-wins-set, 1000 schedules"]);
     assert_says(run(&fixed, "check --spec remove-wins-set"), 1, &["should read"]);
+    // Tags keep their types on the way, and a saved failure keeps its bound.
+    let tuples = fixed.replace(r#"f"{self.replica}:{self.count}""#, "self.replica, self.count");
+    let sized = tuples.replace("    def read", "    def size(self): return len(self.added)\n    def read");
+    assert_says(run(&sized, "check --spec add-wins-set --runs 50"), 0, &[]);
+    assert_says(
+        run(&sized, "check --spec add-wins-set --runs 1 --max-size 9 --save size.json"),
+        1,
+        &["metadata grows"],
+    );
+    assert_says(run(&sized, "replay size.json"), 1, &["metadata grows"]);
+}
+
+#[test]
+#[ignore = "needs node"]
+fn the_javascript_counter_of_the_readme_needs_the_delivery_that_it_names() {
+    let program = blocks(include_str!("../../README.md"), "js")[0];
+    let run = |program: &str| {
+        laws(
+            format!("{ROOT}/adapters"),
+            "check --spec counter --runs 50",
+            &["node", "--input-type=module", "-e", program],
+        )
+    };
+    assert_says(run(program), 0, &["updates exactly once"]);
+    assert_says(run(&program.replace("exactly-once", "any-order")), 1, &["a second time"]);
 }
 
 #[test]
@@ -182,10 +214,7 @@ fn libraries_from_npm_behave_as_documented() {
     assert!(rows.len() > 10);
     for row in rows {
         let program: Vec<&str> = ["node"].into_iter().chain(row[2].split(' ')).collect();
-        assert_says(
-            laws(&foreign, &format!("check --runs 200 --spec {}", row[3]), &program),
-            i32::from(row[4] != "passes"),
-            &[],
-        );
+        let (runs, status) = if row[4].starts_with("passes") { (200, 0) } else { (1_000, 1) };
+        assert_says(laws(&foreign, &format!("check --runs {runs} --spec {}", row[3]), &program), status, &[]);
     }
 }

@@ -10,7 +10,7 @@ use std::sync::{PoisonError, RwLock};
 use jsonwebtoken::errors::ErrorKind;
 use jsonwebtoken::jwk::Jwk;
 use jsonwebtoken::{DecodingKey, EncodingKey, Header, Validation};
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::Value;
 
 use crate::error::Error;
@@ -33,8 +33,13 @@ pub(crate) struct Grant {
     #[serde(default)]
     pub(crate) sub: String,
     /// The expiry time, in seconds since 1970.
+    #[serde(deserialize_with = "whole_seconds")]
     pub(crate) exp: u64,
     pub(crate) dotted: Prefixes,
+}
+
+fn whole_seconds<'de, D: Deserializer<'de>>(time: D) -> Result<u64, D::Error> {
+    f64::deserialize(time).map(|seconds| seconds as u64)
 }
 
 impl Grant {

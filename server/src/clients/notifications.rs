@@ -61,6 +61,7 @@ pub(crate) const EVENTS: &[(Flag, &[&str])] = &[
             "json.numincrby",
             "json.nummultby",
             "json.toggle",
+            "json.totext",
             "json.strappend",
             "json.arrappend",
             "json.arrinsert",

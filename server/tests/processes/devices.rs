@@ -141,6 +141,16 @@ fn a_device_that_returns_to_a_deleted_document_is_told_so_and_a_backup_revives_i
 }
 
 #[test]
+fn a_document_whose_first_edit_was_refused_can_be_set_with_nx() {
+    let data = tempfile::tempdir().unwrap();
+    let node = in_memory(&[&HTTP[..], &["--max-document-bytes", "10kb"]].concat());
+    let (_client, document) = open(data.path(), Options::new([url(&node)]), "k");
+    document.edit(|doc| doc.set("x".repeat(20_000))).unwrap();
+    until_failed(&document, ProblemKind::TooLarge);
+    assert_eq!(node.client().run_all("JSON.SET k $ null NX; JSON.SET k $ 1 NX; JSON.GET k"), "OK; nil; null");
+}
+
+#[test]
 fn an_edit_over_the_limit_is_kept_until_another_makes_room() {
     let (data, node) =
         (tempfile::tempdir().unwrap(), in_memory(&[&HTTP[..], &["--max-document-bytes", "10kb"]].concat()));
@@ -211,6 +221,9 @@ fn a_token_grants_prefixes_until_it_expires() {
     let good = token(&keys, &["--read", "k"]);
     let unsigned = format!("eyJhbGciOiJub25lIn0.{}.", good.split('.').nth(1).unwrap());
     assert_eq!(reason(Some(&good)), "");
+    let claims = json!({"exp": 4e9 + 0.5, "dotted": {"read": ["k"]}});
+    let key = jsonwebtoken::EncodingKey::from_secret(SECRET.as_bytes()).unwrap();
+    assert_eq!(reason(Some(&jsonwebtoken::encode(&Default::default(), &claims, &key).unwrap())), "");
     assert_eq!(reason(None), "this node needs a token");
     assert_eq!(reason(Some(&unsigned)), "the token is not a signed JWT");
     assert_eq!(reason(Some(&token(&other, &["--read", "k"]))), "none of this node's keys has signed the token");

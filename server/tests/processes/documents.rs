@@ -44,7 +44,10 @@ fn commands_reply_as_those_of_redis_json() {
         JSON.TOGGLE d $.t => 0
         JSON.TOGGLE d .t => true
         JSON.STRAPPEND d $.b.s "é" => 3
+        JSON.TOTEXT d $.b.* => nil 3
+        JSON.TOTEXT d .b.s => 3
         JSON.STRLEN d .b.s => 3
+        DOT.RESOLVE d LWW => ERR a document is resolved by path..
         JSON.STRLEN d .a => WRONGTYPE wrong type of path value - expected string but found number
         JSON.ARRAPPEND d $.l 4 [5] => 5
         JSON.ARRINSERT d .l -1 "i" => 6
@@ -99,6 +102,10 @@ fn commands_reply_as_those_of_redis_json() {
         client.run_all("JSON.OBJKEYS d; EXISTS deep; CONFIG SET max-document-bytes 1kb; JSON.DEL d one"),
         "a one; 0; OK; 1"
     );
+    // A renamed document has no actor of this node yet, and that costs more than the removal saves.
+    client.run("CONFIG SET max-document-bytes 10kb");
+    client.call(&["JSON.SET", "e", "$", &format!(r#"{{"k":1,"s":"{}"}}"#, "x".repeat(2_000))]);
+    assert_eq!(client.run_all("RENAME e f; CONFIG SET max-document-bytes 1kb; JSON.DEL f k"), "OK; OK; 1");
 }
 
 #[test]

@@ -31,7 +31,7 @@ enum Change {
     Set(Value),
     Remove,
     Add(Number),
-    /// Appends to a text.
+    /// Appends to a text, into which a plain string is first converted.
     Append(String),
     /// Inserts elements before an index.
     Insert(usize, Vec<Value>),
@@ -87,8 +87,10 @@ impl<'n> Plan<'n> {
         }
         require_documents(self.node)?;
         self.changes.sort_by(|(one, _), (other, _)| other.cmp(one));
+        let only_removes = self.changes.iter().all(|(_, change)| matches!(change, Change::Remove));
         let mut changes = self.changes.into_iter();
-        Ok(document.edit(keys, |root| changes.try_for_each(|(place, change)| change.apply(&place, root)))?)
+        Ok(document
+            .edit(only_removes, keys, |root| changes.try_for_each(|(place, change)| change.apply(&place, root)))?)
     }
 }
 

@@ -338,6 +338,9 @@ fn resolve(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>)
     }
     let takes = if how == "PICK" || how == "VALUE" { 1 } else { 0 };
     let cell = match arguments.len() - (3 + takes).min(arguments.len()) {
+        0 if keys.read(key, &Read::Summary)?.kind == Some(CellKind::Document) => {
+            return Err(Reply::error("ERR a document is resolved by path: add PATH p, as DOT.GET lists them").into());
+        }
         0 => CellId::value(),
         2 if arguments.is(3 + takes, "PATH") => return json::writes::resolve(arguments, keys, node),
         2 if arguments.is(3 + takes, "FIELD") => CellId::field(arguments.get(4 + takes)),

@@ -89,9 +89,10 @@ impl Deref for Open<'_> {
 }
 
 impl Open<'_> {
-    /// Edits the document as this node, and creates it unless it exists.
+    /// Edits the document as this node, and creates it unless it exists. An edit that only removes has no limit.
     pub(crate) fn edit(
         &mut self,
+        only_removes: bool,
         keys: &mut Keys<'_, '_>,
         change: impl FnOnce(&mut Edit<'_, Json>) -> Result<(), EditError>,
     ) -> Result<(), Failure> {
@@ -104,7 +105,8 @@ impl Open<'_> {
                 all.authors.pop_lru();
             }
         });
-        self.store(part.map_err(failure)?, self.config.max_document_bytes.get(), keys)?.map_err(failure)
+        let limit_bytes = if only_removes { u64::MAX } else { self.config.max_document_bytes.get() };
+        self.store(part.map_err(failure)?, limit_bytes, keys)?.map_err(failure)
     }
 
     /// Merges and stores a device's upload, and returns the answer.

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use crdt::{AwMap, Json, List, PathSegment};
+use crdt::{AwMap, DotStore as _, Json, List, PathSegment};
 use replica::{Failure, Keys, Write};
 use serde_json::{Number, Value};
 
@@ -68,6 +68,13 @@ pub(crate) static COMMANDS: &[Command] = &[
     arithmetic(("JSON.NUMMULTBY", "json.nummultby"), "key path number: sets numbers to their products with it."),
     editing(("JSON.TOGGLE", "json.toggle"), -2, WRITE, "key [path]: negates booleans.", toggle),
     editing(("JSON.STRAPPEND", "json.strappend"), -3, WRITE, "key [path] json: appends to strings.", strappend),
+    editing(
+        ("JSON.TOTEXT", "json.totext"),
+        -2,
+        WRITE,
+        "key [path]: makes strings texts, which devices can edit together, and returns their lengths.",
+        to_text,
+    ),
 ];
 
 /// Writes to the places of a path, or creates its place. Replies nil if neither is possible or allowed.
@@ -82,7 +89,9 @@ fn write_at(
     if !document.exists() && !path.is_root() && may_create {
         return Err(Reply::error("ERR new objects must be created at the root").into());
     }
-    let found = if document.exists() { path.find(document.json()) } else { Vec::new() };
+    // A device creates the key before it uploads its first edit, which may never come.
+    let is_blank = !may_replace && document.json().is_bottom();
+    let found = if document.exists() && !is_blank { path.find(document.json()) } else { Vec::new() };
     match found.is_empty() {
         false if may_replace => found.iter().try_for_each(|(place, json)| plan(place, Some(json), &mut edits))?,
         true if may_create => match path.vacancy(document.json())? {
@@ -254,6 +263,16 @@ fn strappend(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node
             if json.is_text() { Change::Append(tail.clone()) } else { Change::Set((head + &tail).into()) },
         )?;
         Ok(Some(Reply::count(len)))
+    })
+}
+
+fn to_text(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) -> Done {
+    update((arguments.get(1), &Path::optional(arguments, 0)?, "a string"), keys, node, |place, json, plan| {
+        let Some(Value::String(string)) = primitive(json) else { return Ok(None) };
+        if !json.is_text() {
+            plan.add(place, Change::Append(String::new()))?;
+        }
+        Ok(Some(Reply::count(string.len())))
     })
 }
 
