@@ -109,10 +109,13 @@ impl<S: Spec, T: Subject<S>> Search<'_, S, T> {
     /// Runs all schedules, short ones first, and reports the number of those that have passed to `progress`.
     pub(crate) fn check(&mut self, progress: &mut dyn FnMut(u64)) -> Result<(), Error> {
         self.check_abilities()?;
+        if self.settings.bound.is_some() && self.settings.runs < LONG_EVERY {
+            return Err(Error::Unusable(format!("a bound on size needs {LONG_EVERY} runs, one of which is long")));
+        }
         let mut edits = 0;
         for run in 0..self.settings.runs {
             let seed = self.settings.seed.wrapping_add(run);
-            let is_long = self.settings.bound.is_some() && seed.is_multiple_of(LONG_EVERY);
+            let is_long = self.settings.bound.is_some() && seed % LONG_EVERY == LONG_EVERY - 1;
             let length = if is_long { LONG_STEPS } else { 4 + (seed % 24) as usize };
             let steps = schedule::draw(self.spec, self.subject.abilities(), length, &mut Rng::with_seed(seed));
             edits += self

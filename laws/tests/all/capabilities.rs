@@ -135,9 +135,10 @@ fn a_saved_failure_fails_until_the_bug_is_fixed() {
         |replay: fn(&str)| *std::panic::catch_unwind(|| replay(&saved)).unwrap_err().downcast::<String>().unwrap();
     Set::<NONE>::check().replay(&saved);
     assert!(replayed(|saved| Set::<COMPACTS_LIVE>::check().replay(saved)).starts_with("compaction changes"));
-    assert!(
-        replayed(|saved| Check::<Set<NONE>>::new().states(Set::merge).replay(saved)).contains("needs a type that can")
-    );
+    let lacks = |saved: &str| {
+        Check::<Set<NONE>>::new().states(Set::merge).bounded(|_| 0, Bound { base: 0, per_element: 0 }).replay(saved);
+    };
+    assert!(replayed(lacks).contains("needs a type that can"));
 }
 
 /// A register that applies writes in the order of their times, and holds those back that come early.

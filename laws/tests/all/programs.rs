@@ -165,8 +165,9 @@ fn the_python_set_of_the_tutorial_shows_its_bug_and_passes_once_fixed() {
     let tuples = fixed.replace(r#"f"{self.replica}:{self.count}""#, "self.replica, self.count");
     let sized = tuples.replace("    def read", "    def size(self): return len(self.added)\n    def read");
     assert_says(run(&sized, "check --spec add-wins-set --runs 50"), 0, &[]);
+    assert_says(run(&sized, "check --spec add-wins-set --runs 24 --max-size 9"), 2, &["needs 25 runs"]);
     assert_says(
-        run(&sized, "check --spec add-wins-set --runs 1 --max-size 9 --save size.json"),
+        run(&sized, "check --spec add-wins-set --runs 25 --max-size 9 --save size.json"),
         1,
         &["metadata grows"],
     );

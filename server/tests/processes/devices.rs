@@ -147,7 +147,7 @@ fn a_document_whose_first_edit_was_refused_can_be_set_with_nx() {
     let (_client, document) = open(data.path(), Options::new([url(&node)]), "k");
     document.edit(|doc| doc.set("x".repeat(20_000))).unwrap();
     until_failed(&document, ProblemKind::TooLarge);
-    assert_eq!(node.client().run_all("JSON.SET k $ null NX; JSON.SET k $ 1 NX; JSON.GET k"), "OK; nil; null");
+    assert_eq!(node.client().run_all("JSON.SET k $ null NX; JSON.SET k $ 1 NX; JSON.GET k"), "OK; (nil); null");
 }
 
 #[test]
