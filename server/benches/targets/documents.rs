@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 use tokio_tungstenite::tungstenite::protocol::WebSocketConfig;
 use tokio_tungstenite::tungstenite::{self, ClientRequestBuilder, Message, WebSocket};
 
-use crate::servers::{Client, dotted, resident_mb, words};
+use crate::servers::{Client, dotted, info_field, resident_mb, words};
 use crate::{Chosen, verdict};
 
 const EDITS: u32 = 50_000;
@@ -79,8 +79,7 @@ pub(crate) fn run(chosen: &Chosen, directory: &Path) {
     }
     let (node, port, _) = dotted(directory, &["--durability", "interval", "--http", "127.0.0.1:0"]);
     let mut redis = Client::new(port);
-    let info = redis.text(&words("INFO")).concat();
-    let address = info.lines().find_map(|line| line.strip_prefix("http_address:")).expect("INFO has it").trim();
+    let address = &info_field(port, "http_address");
 
     let before = resident_mb(node.0.id());
     let idle: Vec<Connected> = (0..IDLE_DEVICES)

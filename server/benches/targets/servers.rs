@@ -35,9 +35,12 @@ pub(crate) fn dotted(data: &Path, more: &[&str]) -> (Server, u16, String) {
     });
     std::thread::spawn(move || lines.for_each(drop));
     let port = ready.and_then(|port| port.parse().ok()).expect("the node starts");
+    (Server(child), port, info_field(port, "peer_address"))
+}
+
+pub(crate) fn info_field(port: u16, name: &str) -> String {
     let info = info(port).expect("the node answers");
-    let peer = info.lines().find_map(|line| line.strip_prefix("peer_address:")).expect("INFO has it").trim().to_owned();
-    (Server(child), port, peer)
+    info.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':')).expect("INFO has it").trim().to_owned()
 }
 
 fn info(port: u16) -> std::io::Result<String> {

@@ -14,7 +14,7 @@ use crate::config::Config;
 use crate::keyspace::document::{Document, failure, has_ended};
 
 /// The estimated memory of a decoded document: so much for each stored byte, and so much besides.
-const MEMORY_PER_BYTE: usize = 24;
+const MEMORY_PER_BYTE: usize = 32;
 const EMPTY_BYTES: usize = 1_024;
 /// The number of keys for which the node remembers its actor. It edits any other as a new one, which adds 40 bytes.
 const AUTHORS: usize = 100_000;
