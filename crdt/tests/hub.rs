@@ -221,6 +221,67 @@ fn fractions_add_up_survive_a_restart_and_can_be_undone() {
     assert_eq!(one.to_value(), json!({"n": 1.5, "tiny": 0}));
 }
 
+/// Makes a random change to the root, or up to three levels below it.
+fn change(doc: &mut crdt::Edit<'_, Json>, depth: u8, random: &mut fastrand::Rng) -> Result<(), crdt::Error<ActorId>> {
+    let (one, other) = (random.usize(..2), random.usize(..3));
+    match random.u8(..11) {
+        0..8 if depth > 0 => change(&mut doc.key((other / 2).to_string()), depth - 1, random),
+        _ if depth > 0 => change(&mut doc.index(one)?, depth - 1, random),
+        0 => doc.text().splice(Unit::Char, one.min(other)..other, "ab"),
+        1 => doc.text().push("cde"),
+        2 => doc.array().insert(other)?.set(json!({"0": [one]})),
+        3 => doc.array().move_to(one, other),
+        4 => doc.array().remove(other),
+        5 => doc.array().push()?.set_text("t"),
+        6 => doc.add_float(0.5),
+        7 => doc.add(1),
+        8 => doc.set(json!([1, "s", {}])),
+        9 => doc.set(one),
+        _ => doc.remove(one.to_string()),
+    }
+}
+
+/// The checks of uploads must never hold up an honest device, whether it sends its changes or a patch.
+#[test]
+fn no_edit_of_a_device_is_refused() {
+    for seed in 0..std::env::var("DOTTED_SEEDS").map_or(1_000, |seeds| seeds.parse().unwrap()) {
+        let (mut random, mut node, mut devices) =
+            (fastrand::Rng::with_seed(seed), Node::default(), [1, 2, 3].map(device));
+        for _ in 0..random.usize(..60) {
+            let device = &mut devices[random.usize(..3)];
+            match random.u8(..40) {
+                0..7 => _ = device.undo().unwrap(),
+                7..10 => _ = device.redo().unwrap(),
+                10..18 => _ = node.sync(device),
+                // It pushes the earlier changes out of the histories.
+                18 if seed % 4 == 0 => {
+                    device.edit(|doc| doc.key("large").set("x".repeat(300_000))).unwrap();
+                    device.edit(|doc| doc.remove("large")).unwrap();
+                }
+                19 => {
+                    node = Node { parts: vec![node.hub.snapshot()], ..Node::default() };
+                    node.load();
+                }
+                _ => {
+                    let depths = [0, 1, 1, 1, 1, 2, 2, 3];
+                    let mut one = |doc: &mut crdt::Edit<'_, Json>| change(doc, depths[random.usize(..8)], &mut random);
+                    _ = device.edit(|doc| (0..=seed % 3).try_for_each(|_| one(doc)));
+                }
+            }
+        }
+        for at in [0, 1, 2, 1, 0] {
+            node.sync(&mut devices[at]);
+        }
+        for device in &devices {
+            assert_eq!(
+                (device.status(), device.to_value()),
+                (Status::Synced, node.hub.json().to_value()),
+                "seed {seed}"
+            );
+        }
+    }
+}
+
 /// Whatever a hub accepts, it can store and load, and other devices can merge.
 #[test]
 fn mutated_bytes_are_refused_or_merged_by_all() {

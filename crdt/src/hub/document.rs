@@ -311,7 +311,8 @@ impl Hub {
 fn is_sound(state: &mut State<Json>, delta: &Delta<Json>) -> bool {
     let (inside, mut count) = (held(delta.touched()), 0_u64);
     delta.touched().each_stray(&Json::default(), &mut |_, run| count = count.saturating_add(run.last - run.first + 1));
-    let others = delta.context().intersection(state.context()).minus(&inside).minus(&state.effect(delta)[1].dots());
+    let removed = state.removed_by(delta, true).dots();
+    let others = delta.context().intersection(state.context()).minus(&inside).minus(&removed);
     if state.retired.first_unknown(&others).is_some() {
         state.retired = Retired::of(&**state, state.context());
     }

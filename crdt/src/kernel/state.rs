@@ -117,8 +117,13 @@ impl<S: DotStore> State<S> {
 
     /// Returns what a delta will add to this state, and what it will remove.
     pub(crate) fn effect(&self, delta: &Delta<S>) -> [S; 2] {
-        let removal = Removal { dots: delta.context.minus(&delta.store.dots()), is_named: delta.named };
-        [delta.store.part(&delta.context.minus(&self.context)), self.store.removed_by(&delta.store, &removal)]
+        [delta.store.part(&delta.context.minus(&self.context)), self.removed_by(delta, false)]
+    }
+
+    /// Returns what a delta will remove from this state, with or without the bookkeeping that shows nothing.
+    pub(crate) fn removed_by(&self, delta: &Delta<S>, includes_hidden: bool) -> S {
+        let dots = delta.context.minus(&delta.store.dots());
+        self.store.removed_by(&delta.store, &Removal { dots, is_named: delta.named, includes_hidden })
     }
 
     /// Returns the whole state as a delta.

@@ -172,6 +172,8 @@ pub struct Removal<A> {
     pub(crate) dots: CausalContext<A>,
     /// Whether they all lie under the entries that it names.
     pub(crate) is_named: bool,
+    /// Whether to report removed bookkeeping too. Events and undo do not need it.
+    pub(crate) includes_hidden: bool,
 }
 
 /// Returns whether two payloads differ. Those that are unequal to themselves, such as NaN, do not.

@@ -154,7 +154,9 @@ impl<A: Actor, S: DotStore<Actor = A>> DotStore for List<S> {
             return;
         }
         // If every item gains as many slots as it gains presence, a tidy list stays tidy.
-        let killed = self.slots.removed_by(&delta.slots, &Removal { dots: CausalContext::new(), is_named: true });
+        let killed = self
+            .slots
+            .removed_by(&delta.slots, &Removal { dots: CausalContext::new(), is_named: true, includes_hidden: false });
         let (added, mut balance) = (delta.slots.part(&theirs.minus(own)), BTreeMap::<&ItemId<A>, isize>::new());
         let presence = |list: &Self, sign: isize| {
             let present = delta.items.entries().keys().filter(|id| list.value(id).is_some());
@@ -193,7 +195,7 @@ impl<A: Actor, S: DotStore<Actor = A>> DotStore for List<S> {
     /// Its `is_cleaned` says that the list had stale slots. They are left out, so that an undo does not restore them.
     fn removed_by(&self, delta: &Self, removal: &Removal<A>) -> Self {
         let mut slots = self.slots.removed_by(&delta.slots, removal);
-        if !self.stale.is_empty() {
+        if !self.stale.is_empty() && !removal.includes_hidden {
             let stale = self.stale.iter().filter_map(|index| self.slots.dot_at(*index)).collect();
             slots = slots.part(&slots.dots().minus(&stale));
         }

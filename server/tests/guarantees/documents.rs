@@ -10,7 +10,8 @@ use crate::cluster::Cluster;
 use crate::number;
 
 fn value(cluster: &mut Cluster, node: usize) -> Value {
-    serde_json::from_str(&cluster.run(node, "JSON.GET k").reply[0]).unwrap_or_default()
+    let reply = cluster.run(node, "JSON.GET k").reply.concat();
+    if reply == "nil" { Value::Null } else { serde_json::from_str(&reply).expect(&reply) }
 }
 
 fn heal(cluster: &mut Cluster) {

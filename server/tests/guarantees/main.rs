@@ -40,6 +40,13 @@ fn every_reply_is_that_of_the_specification() {
 }
 
 #[test]
+fn a_write_under_a_ttl_expires_with_it_although_another_clock_is_fast() {
+    let text = "== skew 3 3\nb: SADD s x\na: PEXPIRE s 100\na: SADD s y\nsleep 1\na: SMEMBERS s => []";
+    let scenario = Scenario { skews_ms: vec![0, 400, 0], ..Scenario::parse(text) };
+    scenario.check().unwrap_or_else(|fault| panic!("{}", scenario.text(&fault)));
+}
+
+#[test]
 fn every_write_command_is_generated() {
     let mut generated = BTreeSet::new();
     for line in (0..1_000).flat_map(|seed| generate::scenario(seed).lines) {

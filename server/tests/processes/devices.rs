@@ -8,8 +8,13 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use client::{Client, DeviceError, Document, Event, Options, ProblemKind, Status, json};
+use jsonwebtoken::jwk::Jwk;
+use jsonwebtoken::{Algorithm, EncodingKey, Header};
+use rustls::pki_types::CertificateDer;
+use rustls::pki_types::pem::PemObject as _;
 use tokio_tungstenite::tungstenite::{self, ClientRequestBuilder, Message, WebSocket};
 
+use crate::authority::Authority;
 use crate::support::{Process, dotted, in_memory, refused, said, three_free_ports};
 
 const PATIENCE: Duration = Duration::from_secs(30);
@@ -222,7 +227,7 @@ fn a_token_grants_prefixes_until_it_expires() {
     let unsigned = format!("eyJhbGciOiJub25lIn0.{}.", good.split('.').nth(1).unwrap());
     assert_eq!(reason(Some(&good)), "");
     let claims = json!({"exp": 4e9 + 0.5, "dotted": {"read": ["k"]}});
-    let key = jsonwebtoken::EncodingKey::from_secret(SECRET.as_bytes()).unwrap();
+    let key = EncodingKey::from_secret(SECRET.as_bytes()).unwrap();
     assert_eq!(reason(Some(&jsonwebtoken::encode(&Default::default(), &claims, &key).unwrap())), "");
     assert_eq!(reason(None), "this node needs a token");
     assert_eq!(reason(Some(&unsigned)), "the token is not a signed JWT");
@@ -241,6 +246,35 @@ fn a_token_grants_prefixes_until_it_expires() {
         std::fs::write(&keys, text).unwrap();
         assert!(refused(&dotted(&["token", "--sync-keys", keys.to_str().unwrap(), "--read", "k"])).contains(why));
     }
+}
+
+#[test]
+fn a_device_syncs_over_tls_with_the_token_of_an_issuer() {
+    let data = tempfile::tempdir().unwrap();
+    let authority = Authority::new(data.path());
+    authority.certify("server", "127.0.0.1");
+    let issuer = EncodingKey::from_ec_der(&rcgen::KeyPair::generate().unwrap().serialize_der());
+    let public = json!({"keys": [Jwk::from_encoding_key(&issuer, Algorithm::ES256).unwrap()]}).to_string();
+    let [ca, cert, key, keys] = ["ca.pem", "server.pem", "server.key", "keys"].map(|file| authority.path(file));
+    std::fs::write(&keys, &public).unwrap();
+    let tls = ["--https", "127.0.0.1:0", "--tls-cert", &cert, "--tls-key", &key, "--sync-keys", &keys];
+    let node = in_memory(&[&HTTP[..], &tls].concat());
+
+    let claims = json!({"exp": 4e9, "dotted": {"write": ["k"]}});
+    let token = jsonwebtoken::encode(&Header::new(Algorithm::ES256), &claims, &issuer).unwrap();
+    let mut roots = rustls::RootCertStore::empty();
+    roots.add(CertificateDer::from_pem_file(ca).unwrap()).unwrap();
+    let config = rustls::ClientConfig::builder().with_root_certificates(roots).with_no_client_auth();
+    let options = Options::new([format!("wss://{}/sync", node.client().info("https_address"))]);
+    let options = options.tls(config.into()).token(move || Ok(token.clone()));
+    let (_client, document) = open(&data.path().join("device"), options, "k");
+    document.edit(|doc| doc.set(1)).unwrap();
+    document.wait_synced(PATIENCE).unwrap();
+    assert_eq!(node.client().run("JSON.GET k"), "1");
+
+    let forged =
+        jsonwebtoken::encode(&Header::default(), &claims, &EncodingKey::from_secret(public.as_bytes()).unwrap());
+    assert!(refusal(connect(&url(&node), Some(&forged.unwrap()), None).unwrap()).contains("none of this node's keys"));
 }
 
 #[test]

@@ -7,6 +7,7 @@
 //! A hash field follows the rule of a string, with its TTLs in its own cell: see [`Ttls::of_field`].
 
 use causal::{Actor, Dot};
+use smallvec::SmallVec;
 
 use crate::cell::rules::reading::{self, Cell};
 use crate::cell::rules::{Label, number};
@@ -52,7 +53,8 @@ impl<A: Actor> Ttls<A> {
     /// Reads a key's TTL cell.
     #[must_use]
     pub fn of(cell: &Cell<A>) -> Self {
-        let (mut ttls, mut kept) = (Self { values: Vec::new(), key: None, unlabelled: None, expired: None }, None);
+        let mut ttls = Self { values: Vec::new(), key: None, unlabelled: None, expired: None };
+        let mut kept = SmallVec::<[Limit; 2]>::new();
         for (dot, entry) in cell.iter() {
             let limit = number::value(dot, entry).map(|text| {
                 let ms = reading::parse_integer(text).map_or(NEVER_MS, |ms| u64::try_from(ms).unwrap_or(0));
@@ -65,7 +67,7 @@ impl<A: Actor> Ttls<A> {
                 match label {
                     Label::ValueTtl(value) => ttls.values.extend(limit.map(|limit| (value, limit.ms))),
                     Label::KeyTtl => ttls.key = ttls.key.max(limit),
-                    Label::KeptTtl => kept = kept.max(limit),
+                    Label::KeptTtl => kept.extend(limit),
                     Label::Expired(before) => {
                         let (known, written) = ttls.expired.unwrap_or_default();
                         ttls.expired = Some((known.max(before), written.max(entry.at)));
@@ -74,7 +76,9 @@ impl<A: Actor> Ttls<A> {
                 }
             }
         }
-        ttls.key = ttls.key.or(kept);
+        // A kept TTL never changes the key's time. If it has the same, it covers its write even after a fast clock.
+        let set = ttls.key;
+        ttls.key = kept.into_iter().filter(|kept| set.is_none_or(|set| set.ms == kept.ms)).chain(set).max();
         ttls.sorted()
     }
 
