@@ -19,14 +19,16 @@ impl Partition {
         namespace: Option<Namespace>,
         writing: &mut Writing,
     ) -> Result<(), Failure> {
-        let all = self.meta.live_keys;
-        let Some(namespace) = namespace.filter(|it| self.meta.namespaced.of(*it, all) < all) else {
+        let Some(namespace) = namespace.filter(|_| !self.meta.clock.is_empty() || self.meta.live_keys > 0) else {
             return Ok(self.clear_all(txn, writing)?);
         };
-        if self.meta.namespaced.of(namespace, all) == 0 {
-            return Ok(());
+        // The counts of keys cannot tell: they omit a stream that has only consumer groups.
+        let (keys, others): (Vec<_>, Vec<_>) =
+            self.keys(txn)?.into_iter().partition(|key| Namespace::split(key).0 == namespace);
+        if others.is_empty() && !keys.is_empty() {
+            return Ok(self.clear_all(txn, writing)?);
         }
-        for key in self.keys(txn)?.into_iter().filter(|key| Namespace::split(key).0 == namespace) {
+        for key in keys {
             let mut own = writing.another();
             self.write_key(txn, &key, &Write::RemoveKey, &mut own)?;
             writing.add(own);

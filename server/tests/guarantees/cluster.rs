@@ -245,6 +245,12 @@ impl Cluster {
         }
     }
 
+    pub fn flush_database(&mut self, number: u8) {
+        let (mut session, select) = (Session::without_connection(), ["SELECT".into(), number.to_string().into()]);
+        let _ = command::run(&Arguments::kept(&select), &mut session, &self.node);
+        assert_eq!(self.reply_on(0, &["FLUSHDB".into()], |_| session), Reply::ok());
+    }
+
     fn reply_on(&mut self, node: usize, words: &[ByteString], session: impl FnOnce(&Node) -> Session) -> Reply {
         self.node.assume_view(self.view(node));
         let mut session = session(&self.node);

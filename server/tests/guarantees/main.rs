@@ -47,6 +47,23 @@ fn a_write_under_a_ttl_expires_with_it_although_another_clock_is_fast() {
 }
 
 #[test]
+fn flushdb_removes_the_groups_of_streams_without_entries_in_its_database_only() {
+    for (flush, groups) in [(0, 0), (1, 1)] {
+        let mut cluster = Cluster::new(&[0; 3], 1);
+        cluster.run(0, "XADD s 1-1 f v");
+        cluster.run(0, "SET other v");
+        cluster.run(0, "MOVE other 1");
+        cluster.split(&[0]);
+        cluster.run(0, "DEL s");
+        cluster.run(1, "XGROUP CREATE s g 0");
+        cluster.split(&[]);
+        cluster.pass(3_000);
+        cluster.flush_database(flush);
+        assert_eq!(cluster.run(0, "XINFO GROUPS s").reply.iter().filter(|it| *it == "g").count(), groups);
+    }
+}
+
+#[test]
 fn every_write_command_is_generated() {
     let mut generated = BTreeSet::new();
     for line in (0..1_000).flat_map(|seed| generate::scenario(seed).lines) {

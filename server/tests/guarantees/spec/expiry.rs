@@ -152,7 +152,8 @@ impl Side<'_> {
         if longest.is_some() && !values.is_empty() {
             self.make_ttl(key, longest, values.iter().map(|fact| fact.id).collect(), Scope::Values);
         }
-        if !others.is_empty() {
+        // The TTL of a field is no data that could survive a removal.
+        if others.iter().any(|it| !matches!(it.what, What::FieldTtl(..))) {
             self.keep_ttl(key, ttl);
         }
     }
