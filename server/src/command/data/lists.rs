@@ -423,12 +423,12 @@ fn lrem(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, _: &Arc<Node>) -> Do
 
 fn ltrim(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, _: &Arc<Node>) -> Done {
     let (key, from, to) = (arguments.get(1), arguments.integer(2)?, arguments.integer(3)?);
-    let count = len(keys, key)? as usize;
-    let kept = index_range(count, from, to);
-    if kept.is_empty() {
-        if count > 0 {
-            keys.write(key, &Write::RemoveKey)?;
-        }
+    let found = of_kind(keys, key, CellKind::Item, &Read::Summary)?;
+    let count = found.counts.of(CellKind::Item) as usize;
+    let kept = Some(index_range(count, from, to)).filter(|kept| !kept.is_empty()).unwrap_or(count..count);
+    // Removing the key is quicker, and would also remove a type that the list hides.
+    if kept.is_empty() && found.kinds_present == 1 {
+        keys.write(key, &Write::RemoveKey)?;
         return Ok(Reply::ok());
     }
     let first = positions(keys, key, (End::Left, kept.start as u64), &mut |_| true)?;
