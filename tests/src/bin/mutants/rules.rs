@@ -29,8 +29,8 @@ pub(super) const RULES: &[Mutant] = &[
     Mutant {
         name: "a survivor of a removal loses its TTL",
         file: "crdt/src/cell/rules/ttl.rs",
-        guard: "ttls.key = ttls.key.or(kept);",
-        instead: "let _ = kept;",
+        guard: "set.is_none_or(|set| set.ms == kept.ms)",
+        instead: "set.is_some_and(|set| set.ms == kept.ms)",
         world: GUARANTEES,
     },
     Mutant {
