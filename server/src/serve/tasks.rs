@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use replica::{HEARTBEAT_MS, PartitionId, Presence, Settings};
+use replica::{HEARTBEAT_MS, Members, PartitionId, Presence, Settings};
 use tokio::runtime::Builder;
 use tokio::time::{Instant, Interval, MissedTickBehavior, interval, sleep, sleep_until};
 
@@ -66,7 +66,7 @@ async fn repeat(mut task: Box<dyn Task>, node: Arc<Node>) {
 pub(super) fn start_on_worker(node: &Arc<Node>) {
     let mut tasks: Vec<Box<dyn Task>> = vec![
         Box::new(Heartbeat(every(Duration::from_millis(HEARTBEAT_MS)))),
-        Box::new(Announce { next: Instant::now() }),
+        Box::new(Announce { next: Instant::now(), layout_deadline: None }),
         Box::new(Eviction),
         Box::new(Devices(every(Duration::from_secs(1)))),
     ];
@@ -133,9 +133,13 @@ impl Task for Heartbeat {
 struct Announce {
     /// The earliest time for the next batch.
     next: Instant,
+    /// The end of the wait for the cluster's first layout.
+    layout_deadline: Option<Instant>,
 }
 
 impl Announce {
+    /// The longest wait for that layout. A node of the first release commits none.
+    const LAYOUT_TIME: Duration = Duration::from_secs(3);
     /// Changes are collected for at least this long.
     const GATHER_TIME: Duration = Duration::from_millis(20);
     /// The shortest time between two batches.
@@ -151,6 +155,16 @@ impl Task for Announce {
     async fn wait(&mut self, node: &Node) {
         node.holdings.has_changed.notified().await;
         sleep_until(self.next.max(Instant::now() + Self::GATHER_TIME)).await;
+        // Until the first layout is committed, owners follow from hashing. A partition that moved by that may have to move
+        // back, which it cannot while one of its owners is dead.
+        let is_layout_due = |members: &Members| {
+            members.layouts.iter().len() == 0 && members.current().count() > usize::from(members.replicas)
+        };
+        while is_layout_due(&node.view().members)
+            && Instant::now() < *self.layout_deadline.get_or_insert_with(|| Instant::now() + Self::LAYOUT_TIME)
+        {
+            sleep(Self::GATHER_TIME).await;
+        }
     }
 
     async fn run(&mut self, node: &Arc<Node>) -> Result<(), String> {
