@@ -26,9 +26,11 @@ use server::tools::{
 // a global allocator it would get an alignment with every call, which costs 50% more.
 use mimalloc as _;
 
+const VERSION: &str = concat!(env!("CARGO_PKG_VERSION"), " (", env!("BUILD_COMMIT"), ")");
+
 /// A Dynamo-style store that speaks the Redis protocol and keeps concurrent writes.
 #[derive(Parser)]
-#[command(name = "dotted", version, arg_required_else_help = true)]
+#[command(name = "dotted", version = VERSION, arg_required_else_help = true)]
 struct Arguments {
     #[command(subcommand)]
     task: Task,
@@ -217,6 +219,7 @@ fn serve(options: ServeOptions) -> Result<(), Error> {
         id = %node.id,
         incarnation = node.incarnation().0,
         version = env!("CARGO_PKG_VERSION"),
+        commit = env!("BUILD_COMMIT"),
         "node {name} takes clients at {}",
         match (node.options.port, &node.options.unixsocket, node.tls_address) {
             (Some(0), Some(path), _) => path.display().to_string(),

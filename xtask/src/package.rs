@@ -62,6 +62,7 @@ pub(crate) fn package() -> Outcome {
         let path = format!("{name} = {{ path = \"{folder}\"");
         workspace = workspace.replace(&path, &format!("{path}, package = \"{package}\", version = \"{VERSION}\""));
     }
+    fs::write(stage.join("server/commit"), command("git rev-parse --short=7 HEAD").output()?.stdout)?;
     fs::write(stage.join("Cargo.toml"), workspace.replace("publish = false", "publish = true"))?;
     fs::copy(in_root("Cargo.lock"), stage.join("Cargo.lock"))?;
     run(command("cargo package --quiet --workspace --no-verify --allow-dirty --target-dir target").current_dir(&stage))?;
