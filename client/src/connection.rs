@@ -9,17 +9,16 @@ use crdt::hub::{ProblemKind, SUBPROTOCOL, Status};
 use futures_util::{FutureExt as _, SinkExt as _, StreamExt as _};
 use tokio::net::TcpStream;
 use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tokio_tungstenite::tungstenite::protocol::WebSocketConfig;
 use tokio_tungstenite::tungstenite::{ClientRequestBuilder, Error, Message};
 use tokio_tungstenite::{Connector, MaybeTlsStream, WebSocketStream, connect_async_tls_with_config};
 
 use crate::document::{Replica, State};
-use crate::{Options, Shared, lock};
+use crate::{Options, Shared, lock, token};
 
 const CONNECT_TIME: Duration = Duration::from_secs(5);
-const TOKEN_TIME: Duration = Duration::from_secs(15);
 /// The silence after which a node counts as lost; it sends a heartbeat every ten seconds. The time doubles whenever it has
 /// passed, because a large message may take longer on a slow link.
 const SILENT_TIME: Duration = Duration::from_secs(25);
@@ -49,24 +48,52 @@ async fn stay_connected(shared: &Shared, options: &Options) {
     let (mut failures, mut patience) = (0, SILENT_TIME);
     for node in options.nodes.iter().cycle() {
         let began = Instant::now();
-        let Err(why) = match connect(node, options).await {
-            Ok(socket) => carry(socket, shared, options.nodes.len() > 1, &mut patience).await,
-            Err(why) => Err(why),
-        };
+        let Err(why) = use_node(node, shared, options, &mut patience).await;
         *lock(&shared.error) = Some(format!("{node}: {why}"));
         failures = if began.elapsed() > LONGEST_PAUSE { 0 } else { failures + 1 };
         sleep(pause(failures / options.nodes.len())).await;
     }
 }
 
-async fn connect(node: &str, options: &Options) -> Result<Socket, Failure> {
+/// Stays connected to one node until that fails. It connects again when a new token may allow a forbidden document.
+async fn use_node(
+    node: &str,
+    shared: &Shared,
+    options: &Options,
+    patience: &mut Duration,
+) -> Result<Infallible, Failure> {
+    let mut token = token::fetch(options).await?;
+    let mut renewals = 0;
+    loop {
+        let socket = connect(node, token.as_deref(), options).await?;
+        let refused = Notify::new();
+        token = tokio::select! {
+            failed = carry(socket, shared, (options.nodes.len() > 1, &refused), patience) => return failed,
+            renewed = renew(token.as_deref(), pause(renewals), &refused, options) => renewed,
+        };
+        renewals += 1;
+    }
+}
+
+/// Fetches a token after each refusal, and returns the first with other claims than the current one. The delay limits
+/// the reconnections if every token has other claims.
+async fn renew(current: Option<&str>, delay: Duration, refused: &Notify, options: &Options) -> Option<String> {
+    sleep(delay).await;
+    loop {
+        refused.notified().await;
+        // If the fetch fails, the current token still serves the other documents.
+        if let Ok(token) = token::fetch(options).await
+            && token.as_deref().map(token::grant_of) != current.map(token::grant_of)
+        {
+            return token;
+        }
+    }
+}
+
+async fn connect(node: &str, token: Option<&str>, options: &Options) -> Result<Socket, Failure> {
     let mut request = ClientRequestBuilder::new(node.parse()?).with_sub_protocol(SUBPROTOCOL);
-    if let Some(fetch) = options.token.clone() {
-        let fetched = timeout(TOKEN_TIME, tokio::task::spawn_blocking(move || fetch())).await;
-        let token = fetched
-            .map_err(|_| "no token: the function has not returned")??
-            .map_err(|why| format!("no token: {why}"))?;
-        request = request.with_sub_protocol(format!("bearer.{}", token.trim()));
+    if let Some(token) = token {
+        request = request.with_sub_protocol(format!("bearer.{token}"));
     }
     let (config, tls) =
         (WebSocketConfig::default().read_buffer_size(16 * 1024), options.tls.clone().map(Connector::Rustls));
@@ -83,11 +110,11 @@ async fn connect(node: &str, options: &Options) -> Result<Socket, Failure> {
     }
 }
 
-/// Carries messages until the connection fails.
+/// Carries messages until the connection fails. `refused` is notified whenever a forbidden document is tried again.
 async fn carry(
     socket: Socket,
     shared: &Shared,
-    has_other_nodes: bool,
+    (has_other_nodes, refused): (bool, &Notify),
     patience: &mut Duration,
 ) -> Result<Infallible, Failure> {
     let ((mut sink, mut source), (outbox, mut outgoing)) = (socket.split(), unbounded_channel());
@@ -110,7 +137,7 @@ async fn carry(
                     subscriptions.receive(std::iter::once(first).chain(std::iter::from_fn(|| source.next().now_or_never()).take(256)))?;
                 }
                 () = shared.wake.notified() => subscriptions.update()?,
-                () = sleep_until(subscriptions.retry_at.unwrap_or(heard)), if subscriptions.retry_at.is_some() => subscriptions.retry(has_other_nodes)?,
+                () = sleep_until(subscriptions.retry_at.unwrap_or(heard)), if subscriptions.retry_at.is_some() => subscriptions.retry(has_other_nodes, refused)?,
                 () = sleep_until(heard + *patience) => {
                     *patience = (*patience * 2).min(8 * SILENT_TIME);
                     return Err("the node is silent".into());
@@ -209,13 +236,15 @@ impl Subscriptions<'_> {
     }
 
     /// Opens the failed documents again, at another node if this one cannot serve them.
-    fn retry(&mut self, has_other_nodes: bool) -> Result<(), Failure> {
-        (self.retry_at, self.retries) = (None, self.retries + 1);
-        for replica in self.by_handle.values().filter(|_| has_other_nodes) {
-            if let Status::Failed(problem) = replica.with(|state| state.device.status())
-                && problem.kind == ProblemKind::Unavailable
-            {
-                return Err(problem.into());
+    fn retry(&mut self, has_other_nodes: bool, refused: &Notify) -> Result<(), Failure> {
+        self.retry_at = None;
+        self.retries += 1;
+        for replica in self.by_handle.values() {
+            let Status::Failed(problem) = replica.with(|state| state.device.status()) else { continue };
+            match problem.kind {
+                ProblemKind::Unavailable if has_other_nodes => return Err(problem.into()),
+                ProblemKind::Forbidden => refused.notify_one(),
+                _ => {}
             }
         }
         self.end(|_, state| matches!(state.device.status(), Status::Failed(_)));

@@ -4,6 +4,7 @@
 mod connection;
 mod document;
 mod options;
+mod token;
 
 use std::collections::HashMap;
 use std::path::{Path, PathBuf};

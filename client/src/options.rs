@@ -28,7 +28,7 @@ impl Options {
         Self { nodes: nodes.into_iter().map(Into::into).collect(), token: None, tls: None, is_online: true }
     }
 
-    /// Sets the source of tokens. It is called before each connection, and may block.
+    /// Sets the source of tokens. It is called before each connection, and again while a document is forbidden. It may block.
     #[must_use]
     pub fn token(
         self,

@@ -14,11 +14,21 @@ export function pauseMs(failures: number): number {
   return Math.min(100 * 2 ** failures, LONGEST_PAUSE_MS) * (0.5 + Math.random() / 2);
 }
 
+/** Returns the claims of a JWT that decide what it allows. A token that cannot be decoded stands for itself. */
+function grantOf(token: string): string {
+  try {
+    const claims = JSON.parse(atob(token.split(".")[1]!.replaceAll("-", "+").replaceAll("_", "/"))) as object;
+    return JSON.stringify(Object.entries(claims).filter(([name]) => !["exp", "iat", "nbf", "jti"].includes(name)));
+  } catch {
+    return token;
+  }
+}
+
 /** The settings of a connection. */
 export interface ConnectionOptions {
   /** The nodes, such as `ws://127.0.0.1:8001/sync`. They are tried in order. */
   nodes: readonly string[];
-  /** A token, or a function that is asked for one before each connection. */
+  /** A token, or a function that is asked for one before each connection, and again while a document is forbidden. */
   token?: string | (() => string | Promise<string>);
   /** The WebSocket class, if it is not the platform's. */
   WebSocket?: new (url: string, protocols: string[]) => WebSocket;
@@ -43,6 +53,9 @@ export class Connection {
   #patienceMs = SILENT_MS;
   #beganMs = 0;
   #isWanted = false;
+  #token?: string;
+  /** The earliest time at which a refused document may ask for a token again. */
+  #renewalMs = 0;
   /** The URL of the node, while connected. */
   node?: string;
 
@@ -82,19 +95,39 @@ export class Connection {
     return this.options.nodes.length > 1;
   }
 
+  /** Asks for a new token after a refusal, and connects with it if it may allow more. Documents share one request. */
+  async renewToken(): Promise<void> {
+    if (typeof this.options.token !== "function" || this.node === undefined || Date.now() < this.#renewalMs) return;
+    const attempt = this.#attempt;
+    const askedMs = Date.now();
+    this.#renewalMs = askedMs + TOKEN_MS;
+    try {
+      const token = await this.options.token();
+      if (attempt !== this.#attempt || grantOf(token) === grantOf(this.#token ?? "")) return;
+      this.#end();
+      // A listener may have gone offline.
+      if (this.#isWanted) void this.#connect(token);
+    } catch {
+      // The current token still serves the other documents.
+    } finally {
+      this.#renewalMs = askedMs + Math.min(askedMs - this.#beganMs, LONGEST_PAUSE_MS / 2);
+    }
+  }
+
   #after(ms: number, then: () => void): void {
     clearTimeout(this.#timer);
     this.#timer = setTimeout(then, ms);
   }
 
-  async #connect(): Promise<void> {
+  async #connect(renewed?: string): Promise<void> {
     const [attempt, url] = [++this.#attempt, this.options.nodes[this.#node]!];
     const ifCurrent = <Event>(handle: (event: Event) => void) => (event: Event) => void (attempt === this.#attempt && handle(event));
     this.#beganMs = Date.now();
     this.#after(TOKEN_MS, () => this.#fail("no token: the function has not returned"));
     try {
-      const token = typeof this.options.token === "function" ? await this.options.token() : this.options.token;
+      const token = renewed ?? (typeof this.options.token === "function" ? await this.options.token() : this.options.token);
       if (attempt !== this.#attempt) return;
+      this.#token = token;
       this.#socket = new (this.options.WebSocket ?? WebSocket)(url, token ? [SUBPROTOCOL, `bearer.${token.trim()}`] : [SUBPROTOCOL]);
     } catch (error) {
       return ifCurrent(() => this.#fail(String(error)))(null);

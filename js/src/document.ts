@@ -235,6 +235,7 @@ export class Document extends Emitter<DocumentEvents> {
   #tryAgain(): void {
     this.#retry = undefined;
     if (this.#status.state !== "failed") return;
+    if (this.#status.problem === "forbidden") void this.connection.renewToken();
     if (this.#status.problem !== "unavailable" || !this.connection.failOver(this.#status.message)) this.reconnect();
   }
 }

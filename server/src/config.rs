@@ -15,7 +15,7 @@ use std::path::PathBuf;
 
 use clap::builder::{BoolishValueParser, NonEmptyStringValueParser, StringValueParser, TypedValueParser};
 use clap::{ArgAction, Args, ValueEnum};
-use replica::Locality;
+use replica::{Evictable, Locality};
 
 use crate::config::notify_flags::Flags;
 use crate::config::sources::InForce;
@@ -28,6 +28,7 @@ use crate::storage::engine::EngineKind;
 
 pub use resolve::Bind;
 pub use settings::{Config, Setting};
+pub(crate) use sync::DEFAULT_CLAIM;
 pub use sync::SyncOptions;
 pub use zones::Seeds;
 
@@ -82,8 +83,11 @@ impl EvictionPolicy {
         matches!(self, Self::AllkeysLfu | Self::VolatileLfu)
     }
 
-    pub(crate) fn is_volatile(self) -> bool {
-        matches!(self, Self::VolatileLru | Self::VolatileLfu | Self::VolatileRandom | Self::VolatileTtl)
+    pub(crate) fn evictable(self) -> Evictable {
+        match self {
+            Self::AllkeysLru | Self::AllkeysLfu | Self::AllkeysRandom => Evictable::AnyKey,
+            _ => Evictable::KeysWithTtl,
+        }
     }
 }
 

@@ -4,146 +4,183 @@
 //! {"sub": "ann", "exp": 1800000000, "dotted": {"read": ["news:"], "write": ["user:ann:"]}}
 //! ```
 
-use std::path::Path;
-use std::sync::{PoisonError, RwLock};
+mod key;
+mod key_set;
+mod rules;
 
-use jsonwebtoken::errors::ErrorKind;
-use jsonwebtoken::jwk::Jwk;
-use jsonwebtoken::{DecodingKey, EncodingKey, Header, Validation};
-use serde::{Deserialize, Deserializer, Serialize};
+use std::path::Path;
+
+use jsonwebtoken::{EncodingKey, Header};
+use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
+use crate::acl::tokens::key::Key;
+pub(crate) use crate::acl::tokens::key_set::KeySet;
+use crate::acl::tokens::key_set::{Source, invalid_source};
+use crate::acl::tokens::rules::Rules;
+use crate::config::SyncOptions;
 use crate::error::Error;
-use crate::os::files::read_text;
 
-/// The shortest shared secret: the size of an HS256 signature.
-const SECRET_BYTES: usize = 32;
+/// The difference between an issuer's clock and this node's that is tolerated.
+const CLOCK_SKEW_S: f64 = 30.0;
 
 /// The prefixes of the keys that a device may use. Writing includes reading.
-#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub(crate) struct Prefixes {
     pub(crate) read: Vec<String>,
     pub(crate) write: Vec<String>,
 }
 
-/// The claims of a token.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+/// The rights of one connection.
+#[derive(Clone)]
 pub(crate) struct Grant {
-    #[serde(default)]
-    pub(crate) sub: String,
-    /// The expiry time, in seconds since 1970.
-    #[serde(deserialize_with = "whole_seconds")]
-    pub(crate) exp: u64,
-    pub(crate) dotted: Prefixes,
-}
-
-fn whole_seconds<'de, D: Deserializer<'de>>(time: D) -> Result<u64, D::Error> {
-    f64::deserialize(time).map(|seconds| seconds as u64)
+    /// The token's subject.
+    pub(crate) user: String,
+    /// The end of the grant, in milliseconds since 1970.
+    pub(crate) expires_ms: u64,
+    prefixes: Prefixes,
+    /// The key that verified the token.
+    key: Option<Key>,
 }
 
 impl Grant {
     /// Returns the grant of a device on a node without keys.
     pub(crate) fn of_everything() -> Self {
-        Self { sub: String::new(), exp: u64::MAX, dotted: Prefixes { read: Vec::new(), write: vec![String::new()] } }
+        let prefixes = Prefixes { read: Vec::new(), write: vec![String::new()] };
+        Self { user: String::new(), expires_ms: u64::MAX, prefixes, key: None }
     }
 
     pub(crate) fn may_write(&self, key: &[u8]) -> bool {
-        self.dotted.write.iter().any(|prefix| key.starts_with(prefix.as_bytes()))
+        self.prefixes.write.iter().any(|prefix| key.starts_with(prefix.as_bytes()))
     }
 
     pub(crate) fn may_read(&self, key: &[u8]) -> bool {
-        self.may_write(key) || self.dotted.read.iter().any(|prefix| key.starts_with(prefix.as_bytes()))
+        self.may_write(key) || self.prefixes.read.iter().any(|prefix| key.starts_with(prefix.as_bytes()))
+    }
+}
+
+/// Signs claims with the shared secret in a file.
+pub(crate) fn sign(claims: &Value, path: &Path) -> Result<String, Error> {
+    let Source::Secret(secret) = Source::read(path)? else {
+        return Err(invalid_source(path, "it holds a JWK set or its URL, and only a shared secret can sign here"));
+    };
+    EncodingKey::from_secret(&secret)
+        .and_then(|key| jsonwebtoken::encode(&Header::default(), claims, &key))
+        .map_err(|why| invalid_source(path, why))
+}
+
+/// The registered claims that are checked (RFC 7519, section 4.1).
+#[derive(Deserialize)]
+struct Claims {
+    #[serde(default)]
+    sub: String,
+    exp: f64,
+    nbf: Option<f64>,
+    iss: Option<String>,
+    aud: Option<Audience>,
+}
+
+#[derive(Deserialize)]
+#[serde(untagged)]
+enum Audience {
+    One(String),
+    Several(Vec<String>),
+}
+
+impl Claims {
+    fn audiences(&self) -> &[String] {
+        match &self.aud {
+            Some(Audience::One(name)) => std::slice::from_ref(name),
+            Some(Audience::Several(names)) => names,
+            None => &[],
+        }
+    }
+}
+
+/// Returns the claim at a path of names joined by dots. A name may have dots of its own, as a URL does.
+fn claim_at<'c>(claims: &'c Value, path: &str) -> Option<&'c Value> {
+    let nested = |(at, _): (usize, &str)| claim_at(claims.get(&path[..at])?, &path[at + 1..]);
+    claims.get(path).or_else(|| path.match_indices('.').find_map(nested))
+}
+
+/// Verifies tokens.
+pub(crate) struct Verifier {
+    /// There are no keys without `--sync-keys`.
+    pub(crate) keys: KeySet,
+    options: SyncOptions,
+    rules: Rules,
+}
+
+impl Verifier {
+    pub(crate) fn new(options: &SyncOptions) -> Result<Self, Error> {
+        Ok(Self {
+            keys: KeySet::open(options.sync_keys.as_deref())?,
+            options: options.clone(),
+            rules: Rules::new(options)?,
+        })
     }
 
-    /// Signs the grant with the shared secret in a file.
-    pub(crate) fn sign(&self, path: &Path) -> Result<String, Error> {
-        let Contents::Secret(secret) = Contents::read(path)? else {
-            return Err(refused(path, "it holds a JWK set, and only a shared secret can sign here"));
+    /// Returns the grant of a token, or the reason for refusing it. A reason must fit in a close frame: 120 bytes.
+    pub(crate) async fn verify(&self, token: &str) -> Result<Grant, String> {
+        let (key, claims) = self.keys.verify(token).await?;
+        self.grant(key, &claims, crate::os::clock::wall_ms())
+    }
+
+    /// Returns once the key that verified a grant has been removed.
+    pub(crate) async fn revoked(&self, grant: &Grant) {
+        match &grant.key {
+            Some(key) => self.keys.removed(key).await,
+            None => std::future::pending().await,
+        }
+    }
+
+    fn grant(&self, key: Key, all: &Value, now_ms: u64) -> Result<Grant, String> {
+        let claims = Claims::deserialize(all).map_err(|why| format!("the token's claims are invalid: {why}"))?;
+        // The holder of a shared secret chooses its tokens' lifetimes, and may rely on short ones to revoke access.
+        let expires_s = if key.is_public() { claims.exp + CLOCK_SKEW_S } else { claims.exp };
+        let expires_ms = (expires_s * 1_000.0) as u64;
+        if expires_ms <= now_ms {
+            return Err("the token has expired".to_owned());
+        }
+        if claims.nbf.is_some_and(|from_s| (from_s - CLOCK_SKEW_S) * 1_000.0 > now_ms as f64) {
+            return Err("the token is not valid yet".to_owned());
+        }
+        self.check_parties(&claims, &key)?;
+        let mut prefixes = self.claimed_prefixes(all)?;
+        self.rules.grant(&claims.sub, &mut prefixes);
+        Ok(Grant { user: claims.sub, expires_ms, prefixes, key: Some(key) })
+    }
+
+    fn check_parties(&self, claims: &Claims, key: &Key) -> Result<(), String> {
+        if self.options.sync_issuer.is_some() && claims.iss != self.options.sync_issuer {
+            let found = claims.iss.as_deref().unwrap_or("none");
+            return Err(format!("the token's issuer is not that of --sync-issuer: {found}"));
+        }
+        let named = claims.audiences();
+        match &self.options.sync_audience {
+            Some(accepted) if accepted.split(',').any(|name| named.iter().any(|it| it == name)) => Ok(()),
+            Some(_) if named.is_empty() => Err("the token names no audience, and --sync-audience needs one".to_owned()),
+            Some(_) => Err(format!("the token's audience is not that of --sync-audience: {}", named.join(","))),
+            // A provider signs the tokens of all its apps with the same keys.
+            None if key.is_public() && !named.is_empty() => {
+                Err(format!("the token names an audience, so this node needs --sync-audience: {}", named.join(",")))
+            }
+            None => Ok(()),
+        }
+    }
+
+    fn claimed_prefixes(&self, claims: &Value) -> Result<Prefixes, String> {
+        let path = &self.options.sync_claim;
+        let prefixes = match claim_at(claims, path) {
+            None | Some(Value::Null) if self.rules.is_empty() => {
+                return Err(format!("the token grants nothing: see --sync-claim and --sync-write; it lacks {path}"));
+            }
+            None | Some(Value::Null) => Ok(Prefixes::default()),
+            // The custom claims of some providers can only be strings.
+            Some(Value::String(json)) => serde_json::from_str(json),
+            Some(claim) => Prefixes::deserialize(claim),
         };
-        EncodingKey::from_secret(&secret)
-            .and_then(|key| jsonwebtoken::encode(&Header::default(), self, &key))
-            .map_err(|why| refused(path, why))
-    }
-}
-
-fn refused(path: &Path, why: impl std::fmt::Display) -> Error {
-    Error::Setting(path.display().to_string(), why.to_string())
-}
-
-/// The contents of a key file.
-enum Contents {
-    Secret(Vec<u8>),
-    Keys(Vec<DecodingKey>),
-}
-
-impl Contents {
-    fn read(path: &Path) -> Result<Self, Error> {
-        let text = read_text(path).map_err(|why| Error::File(path.to_owned(), why))?;
-        match text.trim_ascii() {
-            json @ [b'{' | b'[', ..] => {
-                Self::of_json(json).map_err(|why| refused(path, format!("invalid JWK set: {why}")))
-            }
-            // Anyone who knows a public key could sign with it if it counted as a secret.
-            other if other.iter().any(|byte| !byte.is_ascii_graphic()) => {
-                Err(refused(path, "expected a JWK set, or a secret of one word such as `openssl rand -hex 32` prints"))
-            }
-            short if short.len() < SECRET_BYTES => {
-                Err(refused(path, format!("a secret must have at least {SECRET_BYTES} bytes")))
-            }
-            secret => Ok(Self::Secret(secret.to_vec())),
-        }
-    }
-
-    /// Reads a JWK set, or one JWK. Keys for encryption are skipped.
-    fn of_json(json: &[u8]) -> Result<Self, Box<dyn std::error::Error>> {
-        let set: Value = serde_json::from_slice(json)?;
-        let listed = set.get("keys").and_then(Value::as_array).map_or(std::slice::from_ref(&set), Vec::as_slice);
-        let mut keys = Vec::new();
-        for key in listed.iter().filter(|key| key["use"] != "enc") {
-            if key["k"].as_str().is_some_and(|base64| base64.len() * 3 / 4 < SECRET_BYTES) {
-                return Err(format!("a secret must have at least {SECRET_BYTES} bytes").into());
-            }
-            keys.push(DecodingKey::from_jwk(&Jwk::deserialize(key)?)?);
-        }
-        if keys.is_empty() { Err("it has no key for signatures".into()) } else { Ok(Self::Keys(keys)) }
-    }
-}
-
-/// The keys that verify tokens. There are none without `--sync-keys`.
-#[derive(Default)]
-pub(crate) struct DeviceKeys(RwLock<Vec<DecodingKey>>);
-
-impl DeviceKeys {
-    pub(crate) fn new(path: Option<&Path>) -> Result<Self, Error> {
-        let keys = Self::default();
-        path.map_or(Ok(()), |path| keys.load(path)).map(|()| keys)
-    }
-
-    pub(crate) fn load(&self, path: &Path) -> Result<(), Error> {
-        *self.0.write().unwrap_or_else(PoisonError::into_inner) = match Contents::read(path)? {
-            Contents::Secret(secret) => vec![DecodingKey::from_secret(&secret).map_err(|why| refused(path, why))?],
-            Contents::Keys(keys) => keys,
-        };
-        Ok(())
-    }
-
-    /// Returns the grant of a token that one of the keys has signed, or the reason for refusing it.
-    pub(crate) fn verify(&self, token: &str) -> Result<Grant, String> {
-        let header = jsonwebtoken::decode_header(token).map_err(|_| "the token is not a signed JWT")?;
-        let mut validation = Validation::new(header.alg);
-        (validation.leeway, validation.validate_nbf, validation.validate_aud) = (0, true, false);
-        validation.reject_tokens_expiring_in_less_than = 1;
-        let keys = self.0.read().unwrap_or_else(PoisonError::into_inner);
-        for key in keys.iter() {
-            match jsonwebtoken::decode(token, key, &validation).map_err(jsonwebtoken::errors::Error::into_kind) {
-                Ok(decoded) => return Ok(decoded.claims),
-                Err(ErrorKind::ExpiredSignature) => return Err("the token has expired".to_owned()),
-                Err(ErrorKind::ImmatureSignature) => return Err("the token is not valid yet".to_owned()),
-                Err(ErrorKind::Json(why)) => return Err(format!("the token's claims are invalid: {why}")),
-                Err(_) => {}
-            }
-        }
-        Err("none of this node's keys has signed the token".to_owned())
+        prefixes.map_err(|why| format!("the token's claims are invalid: {why}"))
     }
 }

@@ -20,6 +20,8 @@ use crate::resp::{Access, Limits, Scan, Scanner};
 pub(crate) const ENVIRONMENT: &str = "DOTTED_";
 /// Flags that cannot be set in the configuration file.
 const NO_SETTINGS: [&str; 5] = ["config", "print-config", "stop-with-parent", "help", "version"];
+/// Settings whose values are separated by commas. In TOML they may be arrays.
+const LISTS: [&str; 6] = ["join", "sentinel-master", "sync-audience", "sync-origins", "sync-read", "sync-write"];
 /// The greatest depth of `include` lines.
 const INCLUDES: usize = 8;
 /// The number of suggestions for an unknown name, and their minimum similarity to it.
@@ -246,9 +248,9 @@ fn toml_settings(text: &str) -> Settings {
             DeValue::String(text) => text.clone().into_owned(),
             DeValue::Integer(number) => whole(number).map_err(|why| (line, format!("{name}: {why}")))?,
             DeValue::Boolean(yes) => yes.to_string(),
-            DeValue::Array(seeds) if name == "join" => {
-                let seeds: Option<Vec<&str>> = seeds.iter().map(|seed| seed.get_ref().as_str()).collect();
-                seeds.ok_or((line, "join takes a string or an array of strings".to_owned()))?.join(",")
+            DeValue::Array(items) if LISTS.contains(&name) => {
+                let items: Option<Vec<&str>> = items.iter().map(|item| item.get_ref().as_str()).collect();
+                items.ok_or((line, format!("{name} takes a string or an array of strings")))?.join(",")
             }
             DeValue::Table(_) => return Err((line, format!("there is no setting {name} that is a table"))),
             _ => return Err((line, format!("{name} takes a string, an integer or a boolean"))),

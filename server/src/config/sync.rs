@@ -3,18 +3,39 @@
 use std::path::PathBuf;
 
 use clap::Args;
+use clap::builder::NonEmptyStringValueParser;
 
 use crate::config::settings;
 use crate::config::units::Unit;
+
+/// The claim that holds a token's prefixes, unless `--sync-claim` names another.
+pub(crate) const DEFAULT_CLAIM: &str = "dotted";
 
 /// The settings of documents and devices.
 #[derive(Args, Clone, Debug)]
 #[non_exhaustive]
 pub struct SyncOptions {
-    /// Verify the tokens of devices with the keys in this file: a JWK set, or a shared secret of at least 32 bytes. SIGHUP
-    /// reloads it. Without it, /sync serves only this machine, and only while no password is set.
-    #[arg(long, value_name = "FILE")]
+    /// Verify the tokens of devices with these keys: the URL of a JWK set, or a file with that URL, a JWK set or a shared
+    /// secret of at least 32 bytes. SIGHUP reloads them. Without it, /sync serves only this machine, and only while no
+    /// password is set.
+    #[arg(long, value_name = "FILE|URL")]
     pub sync_keys: Option<PathBuf>,
+    /// Accept only tokens whose aud is one of these names, separated by commas. Without it, a token of a public key must
+    /// name no audience.
+    #[arg(long, value_name = "NAMES", requires = "sync_keys", value_parser = list)]
+    pub sync_audience: Option<String>,
+    /// Accept only tokens with exactly this iss.
+    #[arg(long, value_name = "ISSUER", requires = "sync_keys", value_parser = NonEmptyStringValueParser::new())]
+    pub sync_issuer: Option<String>,
+    /// The claim that holds a token's prefixes. Dots separate the names of nested claims.
+    #[arg(long, default_value = DEFAULT_CLAIM, value_name = "PATH", value_parser = NonEmptyStringValueParser::new())]
+    pub sync_claim: String,
+    /// Let every valid token read the keys with these prefixes, separated by commas. {sub} stands for its subject.
+    #[arg(long, value_name = "PREFIXES", requires = "sync_keys", value_parser = list)]
+    pub sync_read: Option<String>,
+    /// Let every valid token read and write the keys with these prefixes, such as user:{sub}:.
+    #[arg(long, value_name = "PREFIXES", requires = "sync_keys", value_parser = list)]
+    pub sync_write: Option<String>,
     /// The origins of the web pages that may use /sync, separated by commas [default: any with --sync-keys, or else those
     /// of this machine].
     #[arg(long, value_name = "ORIGINS", value_parser = origins)]
@@ -41,4 +62,10 @@ fn origins(list: &str) -> Result<String, String> {
         Some(other) => Err(format!("{other:?} is not an origin such as https://app.example.com")),
         None => Ok(all.join(",")),
     }
+}
+
+/// Checks a list that is separated by commas. As a prefix, an empty item would match every key.
+fn list(text: &str) -> Result<String, String> {
+    let items: Vec<&str> = text.split(',').map(str::trim).collect();
+    if items.contains(&"") { Err("an item of the list is empty".to_owned()) } else { Ok(items.join(",")) }
 }

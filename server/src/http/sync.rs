@@ -8,6 +8,7 @@ mod document;
 
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 
 use axum::Extension;
 use axum::extract::{Request, State};
@@ -46,10 +47,9 @@ fn allows(origin: &str, node: &Node) -> bool {
     }
 }
 
-fn authorize(headers: &HeaderMap, from: IpAddr, node: &Node) -> Result<Grant, String> {
+async fn authorize(token: Option<&str>, from: IpAddr, node: &Node) -> Result<Grant, String> {
     if node.options.sync.sync_keys.is_some() {
-        let token = listed(headers, header::SEC_WEBSOCKET_PROTOCOL).find_map(|it| it.strip_prefix("bearer."));
-        node.device_keys.verify(token.ok_or("this node needs a token")?)
+        node.tokens.verify(token.ok_or("this node needs a token")?).await
     } else if !from.to_canonical().is_loopback() {
         Err("without --sync-keys, this node syncs only with devices on its own machine".to_owned())
     } else if !node.acl.is_open() {
@@ -91,11 +91,18 @@ pub(super) async fn upgrade(
         (header::SEC_WEBSOCKET_ACCEPT, derive_accept_key(key.as_bytes())),
         (header::SEC_WEBSOCKET_PROTOCOL, SUBPROTOCOL.to_owned()),
     ];
-    let (grant, node) = (authorize(headers, from.ip(), node), Arc::clone(node));
+    let token = listed(headers, header::SEC_WEBSOCKET_PROTOCOL).find_map(|it| it.strip_prefix("bearer."));
+    let token = token.map(str::to_owned);
+    let node = Arc::clone(node);
     let upgraded = hyper::upgrade::on(request);
     tokio::task::spawn_local(async move {
         if let Ok(stream) = upgraded.await {
-            connection::serve(stream, grant, node).await;
+            let grant = authorize(token.as_deref(), from.ip(), &node).await;
+            let is_authorized = u64::from(grant.is_ok());
+            node.devices.refused.fetch_add(1 - is_authorized, Relaxed);
+            node.devices.connected.fetch_add(is_authorized, Relaxed);
+            connection::serve(stream, grant, Arc::clone(&node)).await;
+            node.devices.connected.fetch_sub(is_authorized, Relaxed);
         }
         drop(permit);
     });

@@ -3,8 +3,10 @@
 use std::path::PathBuf;
 
 use clap::Args;
+use serde_json::json;
 
-use crate::acl::tokens::{Grant, Prefixes};
+use crate::acl::tokens::{Prefixes, sign};
+use crate::config::DEFAULT_CLAIM;
 use crate::error::Error;
 use crate::os::clock::wall_ms;
 use crate::tools::table::say;
@@ -16,9 +18,18 @@ pub struct TokenOptions {
     /// The file with the shared secret that the nodes were given as --sync-keys.
     #[arg(long, value_name = "FILE")]
     sync_keys: PathBuf,
-    /// The user that other devices see in presence.
-    #[arg(long, default_value = "")]
-    user: String,
+    /// The audience, if the nodes were given --sync-audience.
+    #[arg(long, value_name = "NAME")]
+    sync_audience: Option<String>,
+    /// The issuer, if the nodes were given --sync-issuer.
+    #[arg(long, value_name = "ISSUER")]
+    sync_issuer: Option<String>,
+    /// The claim that holds the prefixes, if the nodes were given --sync-claim.
+    #[arg(long, default_value = DEFAULT_CLAIM, value_name = "PATH")]
+    sync_claim: String,
+    /// The subject: the user that other devices see in presence, and {sub} in the nodes' rules.
+    #[arg(long, group = "grant")]
+    user: Option<String>,
     /// Allow reading the keys with this prefix. May be repeated.
     #[arg(long, value_name = "PREFIX", group = "grant")]
     read: Vec<String>,
@@ -35,8 +46,14 @@ pub struct TokenOptions {
 /// # Errors
 /// [`Error::File`] or [`Error::Setting`] if the file holds no usable secret.
 pub fn token(options: &TokenOptions) -> Result<(), Error> {
-    let dotted = Prefixes { read: options.read.clone(), write: options.write.clone() };
-    let grant = Grant { sub: options.user.clone(), exp: wall_ms() / 1_000 + u64::from(options.ttl), dotted };
-    say(format_args!("{}\n", grant.sign(&options.sync_keys)?));
+    let mut claims = json!({
+        "sub": options.user.as_deref().unwrap_or_default(),
+        "exp": wall_ms() / 1_000 + u64::from(options.ttl),
+    });
+    claims[&options.sync_claim] = json!(Prefixes { read: options.read.clone(), write: options.write.clone() });
+    for (name, value) in [("aud", &options.sync_audience), ("iss", &options.sync_issuer)] {
+        value.iter().for_each(|value| claims[name] = json!(value));
+    }
+    say(format_args!("{}\n", sign(&claims, &options.sync_keys)?));
     Ok(())
 }

@@ -4,29 +4,22 @@ use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
 use std::path::Path;
 use std::process::Command;
-use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use client::{Client, DeviceError, Document, Event, Options, ProblemKind, Status, json};
-use jsonwebtoken::jwk::Jwk;
-use jsonwebtoken::{Algorithm, EncodingKey, Header};
-use rustls::pki_types::CertificateDer;
-use rustls::pki_types::pem::PemObject as _;
 use tokio_tungstenite::tungstenite::{self, ClientRequestBuilder, Message, WebSocket};
 
-use crate::authority::Authority;
-use crate::support::{Process, dotted, in_memory, refused, said, three_free_ports};
+use crate::support::{Process, dotted, in_memory, said, three_free_ports};
 
-const PATIENCE: Duration = Duration::from_secs(30);
-const HTTP: [&str; 2] = ["--http", "127.0.0.1:0"];
-const SECRET: &str = "0123456789abcdef0123456789abcdef";
+pub(crate) const PATIENCE: Duration = Duration::from_secs(30);
+pub(crate) const HTTP: [&str; 2] = ["--http", "127.0.0.1:0"];
 
-fn url(node: &Process) -> String {
+pub(crate) fn url(node: &Process) -> String {
     format!("ws://{}/sync", node.client().info("http_address"))
 }
 
 #[track_caller]
-fn until(holds: impl Fn() -> bool) {
+pub(crate) fn until(holds: impl Fn() -> bool) {
     let deadline = Instant::now() + PATIENCE;
     while !holds() {
         assert!(Instant::now() < deadline);
@@ -34,14 +27,14 @@ fn until(holds: impl Fn() -> bool) {
     }
 }
 
-fn open(directory: &Path, options: Options, key: &str) -> (Client, Document) {
+pub(crate) fn open(directory: &Path, options: Options, key: &str) -> (Client, Document) {
     let client = Client::open(directory, options).expect("the directory opens");
     let document = client.document(key).expect("the document opens");
     (client, document)
 }
 
 #[track_caller]
-fn until_failed(document: &Document, kind: ProblemKind) {
+pub(crate) fn until_failed(document: &Document, kind: ProblemKind) {
     until(|| matches!(document.status(), Status::Failed(problem) if problem.kind == kind));
 }
 
@@ -171,13 +164,7 @@ fn an_edit_over_the_limit_is_kept_until_another_makes_room() {
     }
 }
 
-fn token(keys: &Path, flags: &[&str]) -> String {
-    said(&dotted(&[&["token", "--sync-keys", keys.to_str().expect("a path in UTF-8")], flags].concat()))
-        .trim()
-        .to_owned()
-}
-
-fn connect(url: &str, token: Option<&str>, origin: Option<&str>) -> Result<WebSocket<TcpStream>, String> {
+pub(crate) fn connect(url: &str, token: Option<&str>, origin: Option<&str>) -> Result<WebSocket<TcpStream>, String> {
     let mut request = ClientRequestBuilder::new(url.parse().expect("a URL")).with_sub_protocol("dotted.v1");
     request = token.into_iter().fold(request, |it, token| it.with_sub_protocol(format!("bearer.{token}")));
     request = origin.into_iter().fold(request, |it, origin| it.with_header("origin", origin));
@@ -187,94 +174,13 @@ fn connect(url: &str, token: Option<&str>, origin: Option<&str>) -> Result<WebSo
 }
 
 /// Opens the key `k`, and returns the reason if the node closes the connection instead.
-fn refusal(mut socket: WebSocket<TcpStream>) -> String {
+pub(crate) fn refusal(mut socket: WebSocket<TcpStream>) -> String {
     socket.send(Message::binary(b"\x01\0\0\x01k\0\0".to_vec())).expect("the request is sent");
     if let Message::Close(frame) = socket.read().expect("an answer") {
         frame.expect("a reason").reason.to_string()
     } else {
         String::new()
     }
-}
-
-#[test]
-fn a_token_grants_prefixes_until_it_expires() {
-    let data = tempfile::tempdir().unwrap();
-    let [keys, other] = [("keys", SECRET.to_owned()), ("other", SECRET.to_uppercase())].map(|(name, secret)| {
-        std::fs::write(data.path().join(name), format!("\u{feff}{secret}\r\n")).unwrap();
-        data.path().join(name)
-    });
-    let node = in_memory(&[&HTTP[..], &["--sync-keys", keys.to_str().unwrap()]].concat());
-    node.client().run_all("JSON.SET news:1 $ 1; JSON.SET bob:1 $ 1");
-    let (file, asked) = (keys.clone(), std::sync::Arc::new(AtomicUsize::new(0)));
-    let counter = std::sync::Arc::clone(&asked);
-    let options = Options::new([url(&node)]).token(move || {
-        counter.fetch_add(1, Ordering::Relaxed);
-        Ok(token(&file, &["--read", "news:", "--write", "ann:", "--ttl", "3"]))
-    });
-    let (client, own) = open(&data.path().join("ann"), options, "ann:1");
-    let [news, foreign] = ["news:1", "bob:1"].map(|key| client.document(key).unwrap());
-    until_failed(&foreign, ProblemKind::Forbidden);
-    until(|| news.value() == 1);
-    news.edit(|doc| doc.set(2)).unwrap();
-    until_failed(&news, ProblemKind::Forbidden);
-    until(|| asked.load(Ordering::Relaxed) > 1);
-    own.edit(|doc| doc.set(2)).unwrap();
-    own.wait_synced(PATIENCE).unwrap();
-    assert_eq!((foreign.value(), node.client().run("JSON.MGET ann:1 news:1 .")), (json!(null), "2\n1".to_owned()));
-
-    let reason = |token: Option<&str>| refusal(connect(&url(&node), token, Some("https://app.example")).unwrap());
-    let good = token(&keys, &["--read", "k"]);
-    let unsigned = format!("eyJhbGciOiJub25lIn0.{}.", good.split('.').nth(1).unwrap());
-    assert_eq!(reason(Some(&good)), "");
-    let claims = json!({"exp": 4e9 + 0.5, "dotted": {"read": ["k"]}});
-    let key = EncodingKey::from_secret(SECRET.as_bytes()).unwrap();
-    assert_eq!(reason(Some(&jsonwebtoken::encode(&Default::default(), &claims, &key).unwrap())), "");
-    assert_eq!(reason(None), "this node needs a token");
-    assert_eq!(reason(Some(&unsigned)), "the token is not a signed JWT");
-    assert_eq!(reason(Some(&token(&other, &["--read", "k"]))), "none of this node's keys has signed the token");
-    assert_eq!(reason(Some(&token(&keys, &["--read", "k", "--ttl", "0"]))), "the token has expired");
-
-    std::fs::write(&keys, r#"{"keys": [{"kty": "oct", "k": "MDEyMzQ1Njc4OUFCQ0RFRjAxMjM0NTY3ODlBQkNERUY"}]}"#).unwrap();
-    node.signal("HUP");
-    node.until_logged("reloaded the sync keys");
-    assert_eq!(reason(Some(&token(&other, &["--read", "k"]))), "");
-    for (text, why) in [
-        ("short", "at least 32 bytes"),
-        ("-----BEGIN PUBLIC KEY-----\nMFkwEwYHKoZIzj0CAQYI", "expected a JWK set"),
-        ("{\"keys\": []}", "no key"),
-    ] {
-        std::fs::write(&keys, text).unwrap();
-        assert!(refused(&dotted(&["token", "--sync-keys", keys.to_str().unwrap(), "--read", "k"])).contains(why));
-    }
-}
-
-#[test]
-fn a_device_syncs_over_tls_with_the_token_of_an_issuer() {
-    let data = tempfile::tempdir().unwrap();
-    let authority = Authority::new(data.path());
-    authority.certify("server", "127.0.0.1");
-    let issuer = EncodingKey::from_ec_der(&rcgen::KeyPair::generate().unwrap().serialize_der());
-    let public = json!({"keys": [Jwk::from_encoding_key(&issuer, Algorithm::ES256).unwrap()]}).to_string();
-    let [ca, cert, key, keys] = ["ca.pem", "server.pem", "server.key", "keys"].map(|file| authority.path(file));
-    std::fs::write(&keys, &public).unwrap();
-    let tls = ["--https", "127.0.0.1:0", "--tls-cert", &cert, "--tls-key", &key, "--sync-keys", &keys];
-    let node = in_memory(&[&HTTP[..], &tls].concat());
-
-    let claims = json!({"exp": 4e9, "dotted": {"write": ["k"]}});
-    let token = jsonwebtoken::encode(&Header::new(Algorithm::ES256), &claims, &issuer).unwrap();
-    let mut roots = rustls::RootCertStore::empty();
-    roots.add(CertificateDer::from_pem_file(ca).unwrap()).unwrap();
-    let config = rustls::ClientConfig::builder().with_root_certificates(roots).with_no_client_auth();
-    let options = Options::new([format!("wss://{}/sync", node.client().info("https_address"))]);
-    let options = options.tls(config.into()).token(move || Ok(token.clone()));
-    let (_client, document) = open(&data.path().join("device"), options, "k");
-    document.edit(|doc| doc.set(1)).unwrap();
-    document.wait_synced(PATIENCE).unwrap();
-    assert_eq!(node.client().run("JSON.GET k"), "1");
-
-    let forged =
-        jsonwebtoken::encode(&Header::default(), &claims, &EncodingKey::from_secret(public.as_bytes()).unwrap());
-    assert!(refusal(connect(&url(&node), Some(&forged.unwrap()), None).unwrap()).contains("none of this node's keys"));
 }
 
 #[test]
@@ -345,7 +251,12 @@ fn in_package(program: &str) -> Command {
 #[ignore = "needs `cargo xtask js`"]
 fn the_npm_package_works_in_node() {
     let node = in_memory(&HTTP);
-    said(&in_package("node").args(["--test", "test/node.js"]).env("DOTTED_SYNC", url(&node)).output().unwrap());
+    let (data, secret) = (tempfile::tempdir().unwrap(), "s".repeat(32));
+    let keys = data.path().join("keys");
+    std::fs::write(&keys, &secret).unwrap();
+    let guarded = in_memory(&[&HTTP[..], &["--sync-keys", keys.to_str().unwrap()]].concat());
+    let settings = [("DOTTED_SYNC", url(&node)), ("DOTTED_GUARDED_SYNC", url(&guarded)), ("DOTTED_SECRET", secret)];
+    said(&in_package("node").args(["--test", "test/node.js"]).envs(settings).output().unwrap());
 }
 
 #[test]
@@ -353,4 +264,11 @@ fn the_npm_package_works_in_node() {
 fn the_shopping_list_converges_in_two_browsers_and_two_tabs() {
     let port = three_free_ports().to_string();
     said(&in_package("python3").args(["test/shopping.py", env!("CARGO_BIN_EXE_dotted"), &port]).output().unwrap());
+}
+
+#[test]
+#[ignore = "needs `cargo xtask js`, Chromium and playwright"]
+fn a_page_keeps_its_edits_when_the_browser_closes_or_clears_its_storage() {
+    let node = in_memory(&HTTP);
+    said(&in_package("python3").args(["test/storage.py", &url(&node)]).output().unwrap());
 }

@@ -62,13 +62,16 @@ pub(super) async fn serve(stream: Upgraded, grant: Result<Grant, String>, node: 
     let end = match grant {
         Err(why) => Some((UNAUTHORIZED, why)),
         Ok(grant) => {
-            let valid_for = Duration::from_millis(grant.exp.saturating_mul(1_000).saturating_sub(wall_ms()));
+            let valid_for = Duration::from_millis(grant.expires_ms.saturating_sub(wall_ms()));
             let ((outbox, outgoing), draining) = (channel(REQUESTS), node.drain.reached(Stage::Draining));
             let device = Rc::new(Device { node, grant, outbox, turns: Semaphore::new(REQUESTS) });
             tokio::select! {
                 end = read(&mut source, &device, limit_bytes) => end,
                 _ = write(&mut sink, outgoing) => None,
                 () = sleep(valid_for) => Some((UNAUTHORIZED, "the token has expired".to_owned())),
+                () = device.node.tokens.revoked(&device.grant) => {
+                    Some((UNAUTHORIZED, "the token's key has been removed".to_owned()))
+                }
                 () = draining => Some((GOING_AWAY, "the node is shutting down".to_owned())),
             }
         }

@@ -69,7 +69,7 @@ pub(super) struct Served {
 
 impl Served {
     pub(super) fn start(device: Rc<Device>, handle: Handle, key: Vec<u8>, subscription: Subscription) -> Self {
-        let ((inbox, incoming), seat) = (channel(4), Seat::take(&device.node, &key, &device.grant.sub));
+        let ((inbox, incoming), seat) = (channel(4), Seat::take(&device.node, &key, &device.grant.user));
         Self {
             inbox,
             task: tokio::task::spawn_local(Document { device, handle, key, subscription, seat }.serve(incoming)),
