@@ -21,6 +21,12 @@ export class Client extends Emitter<ClientEvents> {
   /** @internal The WebSocket class of a platform that has no global one. */
   static fallback: ConnectionOptions["WebSocket"];
 
+  /**
+   * Whether the storage keeps its documents until the app or its user deletes them. If not, a browser may evict them, with any
+   * edits that are not uploaded yet. Some browsers ask the user first, so this can take long.
+   */
+  readonly persistent: Promise<boolean>;
+
   readonly #connection: Connection;
   readonly #storage: Storage;
   readonly #documents = new Map<string, Promise<Document>>();
@@ -34,6 +40,7 @@ export class Client extends Emitter<ClientEvents> {
       this.#documents.forEach((opening) => void opening.then((document) => document.reconnect(), () => {}));
       this.emit("connection", { node: this.#connection.node, error });
     });
+    this.persistent = Promise.resolve(options.storage.persist?.() ?? false).catch(() => false);
   }
 
   /** Creates a client and starts to connect. It does not wait for a node. */

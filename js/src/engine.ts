@@ -39,13 +39,24 @@ export function init(bytes?: BufferSource): Promise<void> {
   }));
 }
 
+/** Returns whether `JSON.stringify` would drop the contents of an object, as it does with a map, a blob or private fields. */
+function hidesContents(value: object): boolean {
+  if (Array.isArray(value)) return false;
+  const prototype: unknown = Object.getPrototypeOf(value);
+  const isPlain = prototype === null || Object.getPrototypeOf(prototype) === null;
+  return Object.prototype.toString.call(value) !== "[object Object]" || (!isPlain && Object.keys(value).length === 0);
+}
+
 /** Like `JSON.stringify`, but fails on what that would silently change. A member that is `undefined` is left out. */
 export function stringify(value: unknown): string {
-  return JSON.stringify([value], function (this: unknown, key: string, inner: unknown) {
+  return JSON.stringify([value], function (this: Record<string, unknown>, key: string, converted: unknown) {
+    const isBoxed = converted instanceof Number || converted instanceof String || converted instanceof Boolean;
+    const inner = isBoxed ? converted.valueOf() : converted;
     const isLost = inner === undefined ? Array.isArray(this) : typeof inner === "function" || typeof inner === "symbol";
-    const isEmptied = inner instanceof Map || inner instanceof Set;
-    if (isLost || isEmptied || (typeof inner === "number" && !Number.isFinite(inner))) {
-      throw new TypeError(`${String(inner)} is not a JSON value`);
+    const isInvalid = typeof inner === "number" ? !Number.isFinite(inner) : inner === null && this[key] instanceof Date;
+    if (isLost || isInvalid) throw new TypeError(`${String(this[key])} is not a JSON value`);
+    if (typeof inner === "object" && inner !== null && hidesContents(inner)) {
+      throw new TypeError(`an object of the class ${inner.constructor?.name} is not a JSON value`);
     }
     if (LONE_SURROGATE.test(key) || (typeof inner === "string" && LONE_SURROGATE.test(inner))) {
       throw new TypeError("a string holds half of a surrogate pair, which is not Unicode text");

@@ -87,6 +87,7 @@ async function openLog(place: string, key: string): Promise<Log> {
 export function inDirectory(root: string): Storage {
   return {
     open: (key) => openLog(join(root, createHash("sha256").update(key).digest("hex").slice(0, 32)), key),
+    persist: async () => true,
     async keys() {
       const folders = (fs.existsSync(root) ? await readdir(root) : []).map((name) => join(root, name, "key"));
       return (await Promise.all(folders.filter(fs.existsSync).map((path) => readFile(path, "utf8")))).sort();

@@ -26,6 +26,8 @@ export interface Storage {
   open(key: string, onWrite: () => void): Promise<Log>;
   /** Returns the keys that have a log. */
   keys(): Promise<string[]>;
+  /** Asks that the logs are kept until the app or its user deletes them, and resolves to whether they will be. */
+  persist?(): Promise<boolean>;
 }
 
 /** Returns a `Log.exclusive` for a log with one holder. */

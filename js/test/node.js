@@ -1,7 +1,8 @@
-// The package in Node, against the node at DOTTED_SYNC.
+// The package in Node, against the node at DOTTED_SYNC. The one at DOTTED_GUARDED_SYNC needs tokens of DOTTED_SECRET.
 
 import assert from "node:assert/strict";
 import { execFileSync } from "node:child_process";
+import { createHmac } from "node:crypto";
 import { cpSync, mkdtempSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
@@ -75,6 +76,43 @@ test("a bad edit changes nothing", async () => {
   await assert.rejects(document.edit(async () => {}), /async/);
   assert.equal(document.value, null);
   await assert.rejects(document.synced(AbortSignal.timeout(10)), /offline/);
+});
+
+test("a value that JSON cannot hold is refused, not emptied", async () => {
+  const [document] = await open("j", { online: false });
+  class Account {
+    #balance = 5;
+    get balance() {
+      return this.#balance;
+    }
+  }
+  for (const value of [new Map([[1, 2]]), /a/, new Blob(["a"]), new ArrayBuffer(2), new Error("a"), new Date(NaN), new Account()]) {
+    await assert.rejects(document.edit((draft) => draft.set([], { value })), /not a JSON value/);
+  }
+  await document.edit((draft) => draft.set([], { day: new Date(0), bare: Object.create(null) }));
+  assert.deepEqual(document.value, { day: "1970-01-01T00:00:00.000Z", bare: {} });
+});
+
+test("a forbidden document asks for a new token", async () => {
+  let write = [];
+  const token = () => {
+    const encode = (part) => Buffer.from(JSON.stringify(part)).toString("base64url");
+    const text = [{ alg: "HS256" }, { exp: 4e9, dotted: { write } }].map(encode).join(".");
+    return `${text}.${createHmac("sha256", process.env.DOTTED_SECRET).update(text).digest("base64url")}`;
+  };
+  const [document] = await open("shared", { nodes: [process.env.DOTTED_GUARDED_SYNC], token });
+  await until(() => document.status.state === "failed");
+  write = ["shared"];
+  await until(() => document.status.state === "synced");
+});
+
+test("a directory of release 0.2.0 opens, and its offline edit is uploaded", async () => {
+  const directory = join(root, "released");
+  cpSync(new URL("released/9bbccc8", import.meta.url), directory, { recursive: true });
+  const [document, client] = await open("released", { storage: inDirectory(directory) });
+  await document.synced();
+  assert.deepEqual([await client.keys(), await client.persistent], [["released"], true]);
+  assert.equal(await command("JSON.GET", "released"), '{"count":3,"note":"é🦀"}');
 });
 
 test("a step does not replace a value of another type", async () => {
