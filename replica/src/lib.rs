@@ -93,7 +93,7 @@ pub use context::{Context, MAX_RUN_EVENTS};
 pub use core::{
     Action, Contents, Core, CrossCall, CrossJob, CrossJobResult, Crossed, Durability, Event, HedgeCount, HintStats,
     Job, JobOutcome, JobResult, LAST_WORDS_MS, MergeReport, Now, ReadBudget, RequestId, Reservation, RetryPolicy,
-    Settings, TICK_MS, Usage, ZoneLag,
+    Settings, SoleWrites, TICK_MS, Usage, ZoneLag,
 };
 pub use coverage::Sweep;
 pub use detector::HEARTBEAT_MS;
@@ -117,7 +117,9 @@ pub use operation::{
     Request, Write, Written,
 };
 pub use partition::procedure::{Mapped, NoProcedures, Procedures};
-pub use partition::{Keys, Locate, MergeNote, Noted, Start, VisitCell, WriteNote, introduce_anew};
+pub use partition::{
+    Evictable, Evicted, EvictionCandidate, Keys, Locate, MergeNote, Noted, Start, VisitCell, WriteNote, introduce_anew,
+};
 pub use placement::{MAX_CAPACITY, MAX_ZONE_BYTES, Move, Owners, Plan, Role, plan};
 pub use quorum::{AckLevel, Holder, Locality, Part, Quorum, QuorumKind, Receipt};
 pub use record::{CellState, KeyHash, LOG_KEY_BYTES, NEVER, partition_of_record};

@@ -17,9 +17,11 @@ mod cells;
 mod clear;
 mod cursor;
 mod damaged;
+mod eviction;
 mod expiry;
 mod expiry_index;
 mod field_expiry;
+mod field_index;
 mod increment;
 pub(crate) mod inspect;
 mod keys;
@@ -39,6 +41,7 @@ mod retire;
 mod stability;
 mod stream;
 mod sync;
+mod target;
 mod ttl;
 mod verify;
 mod walk;
@@ -47,6 +50,7 @@ mod write_elision;
 
 pub use actor_table_recovery::introduce_anew;
 pub(crate) use cells::{OpenCell, OpenKey};
+pub use eviction::{Evictable, Evicted, EvictionCandidate};
 pub(crate) use inspect::KeyView;
 pub use keys::{Keys, Start, VisitCell};
 pub(crate) use merge::Joined;
@@ -73,7 +77,7 @@ use crate::pack::{Names, key};
 use crate::partition::bounds_cache::Ends;
 use crate::partition::expiry::Verdicts;
 use crate::partition::expiry_index::{Census, Expiring};
-use crate::partition::field_expiry::DueFields;
+use crate::partition::field_index::DueFields;
 use crate::partition::lag::LagSamples;
 use crate::partition::log::Log;
 use crate::partition::lost::Lost;
@@ -178,6 +182,9 @@ pub(crate) struct Partition {
     log: Log,
     lost: Lost,
     inbound: Option<Inbound>,
+    /// The number of copies that every majority write is known to have, from the views since this node last served the
+    /// partition. 0 if it has not served it since its start.
+    pub(crate) fewest_copies: u8,
     /// The paths of records that the scrub could not read.
     pub(crate) unreadable: BTreeSet<Vec<u8>>,
     /// The last stream source that reported damaged records.
@@ -224,6 +231,7 @@ impl Partition {
             shown: Shown::default(),
             sums: Sums::default(),
             inbound: None,
+            fewest_copies: 0,
             unreadable_at: None,
             asked: None,
             incomplete: false,
@@ -363,6 +371,10 @@ impl Partition {
     /// Returns whether this is the cluster's only node, so that no event can arrive from elsewhere.
     pub(crate) fn is_alone(&self) -> bool {
         self.others.is_empty() && self.roster.runs.len() < 2
+    }
+
+    pub(crate) fn has_other_replicas(&self) -> bool {
+        !self.others.is_empty()
     }
 
     /// Returns whether this node serves or is bootstrapping the partition.

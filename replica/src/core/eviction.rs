@@ -3,13 +3,12 @@
 use crate::core::{Action, Core, Now, Step};
 use crate::id::PartitionId;
 use crate::message::{Message, Ticket};
-use crate::operation::{Failure, Write};
-use crate::partition::Order;
-use crate::partition::procedure::NoProcedures;
+use crate::partition::{Evictable, Evicted};
 use crate::quorum::AckLevel;
 use crate::store::{Batch, Store};
 
-/// The size of the keys that a core holds. It leaves out the log of writes that other nodes have missed.
+/// The size of the keys that a core holds. It leaves out the log of writes that other nodes have missed, and partitions
+/// that it holds for other nodes: it cannot evict those.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Usage {
@@ -39,37 +38,33 @@ impl Core {
         self.partitions.iter().flatten().for_each(|partition| self.usage.change((0, 0), partition.size()));
     }
 
-    /// Removes what this node holds of a key, whichever node coordinates it, and sends the removal to the other replicas.
-    /// Returns whether it removed the key.
-    ///
-    /// While a replica is unreachable, a key that would leave counter resets behind is kept: its removal would free next to
-    /// nothing until that replica returns.
-    pub fn evict(
+    /// As [`Core::evict_from`] any key. Returns whether it removed a key that clients could see.
+    pub fn evict(&mut self, now: Now, key: (PartitionId, &[u8]), store: &dyn Store, out: &mut Vec<Action>) -> bool {
+        self.evict_from(Evictable::AnyKey, now, key, store, out) == Evicted::Key
+    }
+
+    /// Removes what this replica holds of a key, whichever node coordinates it, and sends the removal to the other
+    /// replicas. It needs no other node. A concurrent write survives, and a counter that goes on elsewhere survives whole.
+    pub fn evict_from(
         &mut self,
+        which: Evictable,
         now: Now,
         (partition, key): (PartitionId, &[u8]),
         store: &dyn Store,
         out: &mut Vec<Action>,
-    ) -> bool {
-        let Some(view) = self.view.clone() else { return false };
+    ) -> Evicted {
+        let Some(view) = self.view.clone() else { return Evicted::Nothing };
         let replicas = view.replicas(partition);
-        if self.amnesia
-            || self.jobs.has(partition)
-            || !replicas.serving.contains(&self.me.node)
-            || !self.can_be_read(partition)
-        {
-            return false;
+        // During a stream, a key's data may have arrived without the removal of its TTL.
+        let is_partial = self.partitions[usize::from(partition.number())].as_ref().is_none_or(|slot| slot.is_filling());
+        if self.amnesia || self.jobs.has(partition) || !replicas.contains(self.me.node) || is_partial {
+            return Evicted::Nothing;
         }
-        let are_all_alive = replicas.all().all(|node| view.alive.contains(&node));
-        let (start, mut step) = (out.len(), Step::new(now, store, out));
-        let order = Order { write: &Write::RemoveKey, moment: self.moment(now), procedures: &NoProcedures };
-        let removed = self.on_partition(&mut step, partition, |p, txn| {
-            if !are_all_alive && p.has_counter(txn, key)? {
-                return Err(Failure::NotCurrent);
-            }
-            p.write(txn, key, &order)
-        });
-        let Ok((written, changes)) = removed else { return false };
+        let start = out.len();
+        let mut step = Step::new(now, store, out);
+        let moment = self.moment(now);
+        let removed = self.on_partition(&mut step, partition, |p, txn| p.evict(txn, key, which, moment));
+        let Ok((evicted, changes)) = removed else { return Evicted::Nothing };
         for node in replicas.all().filter(|node| *node != self.me.node && !changes.is_empty()) {
             step.out
                 .push(Action::Send(node, Message::Delta(Ticket::NOBODY, partition, AckLevel::Memory, changes.clone())));
@@ -77,6 +72,6 @@ impl Core {
         if !step.edits.is_empty() {
             step.out.insert(start, Action::Write(Batch { seq: self.last_batch, edits: step.edits }));
         }
-        written.changed > 0
+        evicted
     }
 }

@@ -102,7 +102,7 @@ impl Partition {
             return Ok(None);
         }
         let open = self.open(txn, key)?;
-        if !self.due_fields(txn, &open, now_ms)?.is_empty() {
+        if self.has_due_fields(txn, &open, now_ms)? {
             return Ok(Some(self.ttls(txn, &open)?.unwrap_or_else(|| Ttls::of(&Cell::default()))));
         }
         let Some(ttls) = self.ttls(txn, &open)? else { return Ok(None) };

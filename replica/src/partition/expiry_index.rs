@@ -138,7 +138,7 @@ impl Partition {
     ) -> Result<bool, StoreError> {
         let (listed, _) = self.due_between(txn, (0, until_ms), count)?;
         for (at_ms, key) in self.keys_with_due_fields(txn, until_ms)?.into_iter().take(count) {
-            if self.due_fields(txn, &self.open(txn, &key)?, at_ms)?.len() as u64 > cells {
+            if self.due_fields(txn, &key, at_ms)?.len() as u64 > cells {
                 return Ok(true);
             }
         }

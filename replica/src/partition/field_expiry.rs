@@ -1,51 +1,26 @@
-//! TTLs of hash fields: setting them, their index by time, and the removal of expired fields.
+//! TTLs of hash fields: setting them, keeping them through other writes, and removing expired fields.
 //!
-//! A field's TTLs are entries of its own cell ([`Ttls::of_field`]), so a write that replaces the field replaces them too.
-//! The index is derived from the cells and is not replicated.
-
-use std::collections::{BTreeSet, HashMap};
-use std::ops::ControlFlow;
+//! A field follows the rules of a string key. Its TTLs are entries of its own cell ([`Ttls::of_field`]), so a write that
+//! replaces the field replaces them too. The removal of an expired field is final, and another node may have renewed it.
+//! So in a cluster only a sweep or a write to that field removes it.
 
 use crdt::rules::{Label, number};
 use crdt::{Content, reading};
 
 use crate::context::Context;
 use crate::error::StoreError;
-use crate::id::Cell;
+use crate::id::{Actor, Cell, Dot, Entry};
 use crate::model::place::{CellId, CellKind};
 use crate::partition::expiry::Ttls;
-use crate::partition::expiry_index::Due;
 use crate::partition::noted::Noted;
-use crate::partition::write::{Put, Writing};
+use crate::partition::target::Target;
+use crate::partition::write::{Put, Sweep, Writing};
 use crate::partition::{OpenCell, OpenKey, Partition};
-use crate::record::{self, CellState};
+use crate::record::CellState;
 use crate::store::Txn;
 
 /// The note on a key that has lost fields to their TTLs.
 const EXPIRED: &str = "hexpired";
-
-/// The part of the index whose time has come, by key. Sweeps keep it small, unless an owner is away.
-#[derive(Clone, Debug)]
-pub(super) struct DueFields {
-    /// The index has been read below this time.
-    until_ms: u64,
-    /// No entry from then on is earlier than this. `None`: there is none.
-    next_ms: Option<u64>,
-    by_key: HashMap<Vec<u8>, BTreeSet<(u64, Vec<u8>)>>,
-}
-
-impl Default for DueFields {
-    fn default() -> Self {
-        Self { until_ms: 0, next_ms: Some(0), by_key: HashMap::new() }
-    }
-}
-
-impl DueFields {
-    /// Returns whether a field may be due by this time.
-    pub(super) fn may_have(&self, now_ms: u64) -> bool {
-        !self.by_key.is_empty() || self.next_ms.is_some_and(|next_ms| next_ms <= now_ms)
-    }
-}
 
 /// Returns the earliest time at which a field's cell has something to remove.
 pub(super) fn field_due_ms(cell: &Cell) -> Option<u64> {
@@ -59,141 +34,125 @@ pub(super) fn hide_field(cell: &mut CellState, now_ms: u64) {
     }
 }
 
-/// Returns the dots of a field's TTLs that expire by this time, or with `None` of all its TTLs.
-fn ttls_in(cell: &Cell, until_ms: Option<u64>) -> Context {
-    let is_meant = |ms: Option<u64>| until_ms.is_none_or(|until_ms| ms.is_some_and(|ms| ms <= until_ms));
-    cell.iter().filter(|(dot, entry)| Label::field_ttl(dot, entry).is_some_and(is_meant)).map(|(dot, _)| *dot).collect()
+/// Returns whether an entry records that its field has expired.
+pub(super) fn is_expiry_record(dot: &Dot, entry: &Entry) -> bool {
+    Label::all(dot, entry).any(|label| matches!(label, Label::Expired(_)))
+}
+
+fn is_ttl(dot: &Dot, entry: &Entry) -> bool {
+    Label::field_ttl(dot, entry).is_some() && !is_expiry_record(dot, entry)
+}
+
+fn dots_where(cell: &Cell, is_meant: impl Fn(&Dot, &Entry) -> bool) -> Context {
+    cell.iter().filter(|(dot, entry)| is_meant(dot, entry)).map(|(dot, _)| *dot).collect()
+}
+
+/// Returns the TTL of a value that replaces these dots of a field: the longest of theirs, or else the field's.
+pub(super) fn inherited_ms(cell: &CellState, replaced: &Context, now_ms: u64) -> Option<u64> {
+    let ttls = Ttls::of_field(&cell.live)?;
+    let values = cell.live.iter().filter(|(dot, entry)| replaced.contains(dot) && number::value(dot, entry).is_some());
+    let longest = values.map(|(dot, entry)| ttls.value_ms(dot, entry)).reduce(|x, y| Some(x?.max(y?)));
+    longest.unwrap_or_else(|| cell.field_deadline_ms(now_ms).filter(|_| reading::is_present(&cell.live)))
 }
 
 impl Partition {
-    /// Keeps the index in step with a field's cell.
-    pub(super) fn note_field_expiry(
-        &mut self,
-        txn: &mut Txn<'_>,
-        (key, field): (&[u8], &[u8]),
-        before_ms: Option<u64>,
-        after_ms: Option<u64>,
-    ) {
-        if before_ms == after_ms {
-            return;
-        }
-        let due = self.due_fields.get_mut();
-        if let Some(at_ms) = before_ms {
-            txn.remove(record::field_ending(self.id, at_ms, key, field));
-            if let Some(fields) = due.by_key.get_mut(key)
-                && fields.remove(&(at_ms, field.to_vec()))
-                && fields.is_empty()
-            {
-                due.by_key.remove(key);
-            }
-        }
-        if let Some(at_ms) = after_ms {
-            txn.put(record::field_ending(self.id, at_ms, key, field), Vec::new());
-            if at_ms < due.until_ms {
-                due.by_key.entry(key.to_vec()).or_default().insert((at_ms, field.to_vec()));
-            } else {
-                due.next_ms = Some(due.next_ms.map_or(at_ms, |next_ms| next_ms.min(at_ms)));
-            }
-        }
+    /// Returns whether a key exists for clients, as far as the TTLs of its fields go.
+    pub(super) fn is_shown(&self, txn: &Txn<'_>, open: &OpenKey, now_ms: u64) -> Result<bool, StoreError> {
+        Ok(open.record.kinds_present() > u8::from(self.is_hash_expired(txn, open, now_ms)?))
     }
 
-    /// Reads the index up to this time, unless that is done.
-    fn read_field_index(&self, txn: &Txn<'_>, now_ms: u64) -> Result<(), StoreError> {
-        let due = &mut *self.due_fields.borrow_mut();
-        let Some(from_ms) = due.next_ms.filter(|next_ms| *next_ms <= now_ms) else { return Ok(()) };
-        let (mut next, from) = (Ok(None), record::field_ending(self.id, from_ms, b"", b""));
-        txn.scan(&record::field_index(self.id), &from, &mut |path, _| match record::field_ending_in(path) {
-            Ok((at_ms, key, field)) if at_ms <= now_ms => {
-                due.by_key.entry(key.to_vec()).or_default().insert((at_ms, field.to_vec()));
-                ControlFlow::Continue(())
-            }
-            other => {
-                next = other.map(|(at_ms, ..)| Some(at_ms));
-                ControlFlow::Break(())
-            }
-        })?;
-        (due.next_ms, due.until_ms) = (next?, now_ms + 1);
-        Ok(())
+    /// Returns whether a key has fields, and all of them have expired.
+    fn is_hash_expired(&self, txn: &Txn<'_>, open: &OpenKey, now_ms: u64) -> Result<bool, StoreError> {
+        let fields = open.record.counts.of(CellKind::Field);
+        Ok(fields > 0 && self.hidden_fields(txn, open, now_ms)? >= fields)
     }
 
-    /// Returns whether any field of the partition may have a TTL.
-    pub(super) fn has_field_ttls(&self, txn: &Txn<'_>) -> Result<bool, StoreError> {
-        self.read_field_index(txn, 0)?;
-        Ok(self.due_fields.borrow().may_have(u64::MAX))
-    }
-
-    /// Returns the fields of a key that have a TTL which has passed, each with the time under which it is indexed.
+    /// Returns the fields whose expired entries must be removed before a write.
     #[inline]
-    pub(super) fn due_fields(&self, txn: &Txn<'_>, open: &OpenKey, now_ms: u64) -> Result<Due, StoreError> {
-        if open.record.cells == 0 || !self.due_fields.borrow().may_have(now_ms) {
-            return Ok(Due::new());
-        }
-        self.read_field_index(txn, now_ms)?;
-        let due = self.due_fields.borrow();
-        Ok(due.by_key.get(&open.key).into_iter().flatten().take_while(|(ms, _)| *ms <= now_ms).cloned().collect())
-    }
-
-    /// Returns the number of these due fields that are stored as present and have expired.
-    pub(super) fn expired_fields(
+    pub(super) fn fields_to_expire(
         &self,
         txn: &Txn<'_>,
         open: &OpenKey,
-        due: Due,
+        target: Target<'_>,
         now_ms: u64,
-    ) -> Result<u64, StoreError> {
-        due.into_iter().try_fold(0, |expired, (_, field)| {
-            let (mut cell, _) = self.stored_cell(txn, open, &CellId::field(field))?.unwrap_or_default();
-            let was_present = reading::is_present(&cell.live);
-            hide_field(&mut cell, now_ms);
-            Ok(expired + u64::from(was_present && !reading::is_present(&cell.live)))
-        })
+    ) -> Result<Vec<Vec<u8>>, StoreError> {
+        if !self.has_due_fields(txn, open, now_ms)? {
+            return Ok(Vec::new());
+        }
+        let is_other_type = target.kind().is_some_and(|kind| kind.makes_key() && kind != CellKind::Field);
+        let is_in_the_way = is_other_type && open.record.kind() == Some(CellKind::Field);
+        if self.is_alone() || target.is_whole_key() || (is_in_the_way && self.is_hash_expired(txn, open, now_ms)?) {
+            return self.due_fields(txn, &open.key, now_ms);
+        }
+        Ok(target.fields())
     }
 
-    /// Returns the keys with fields that are due by then, each with its earliest time, the earliest first.
-    pub(super) fn keys_with_due_fields(&self, txn: &Txn<'_>, until_ms: u64) -> Result<Due, StoreError> {
-        self.read_field_index(txn, until_ms)?;
-        let due = self.due_fields.borrow();
-        let firsts = due.by_key.iter().filter_map(|(key, fields)| Some((fields.first()?.0, key)));
-        let mut keys: Due = firsts.filter(|(ms, _)| *ms <= until_ms).map(|(ms, key)| (ms, key.clone())).collect();
-        keys.sort_unstable();
-        Ok(keys)
-    }
-
-    /// Drops the index entries of a key up to this time that its cells do not confirm, as after damage.
-    pub(super) fn correct_field_index(&mut self, txn: &mut Txn<'_>, key: &[u8], ms: u64) -> Result<(), StoreError> {
-        let listed = self.due_fields.borrow().by_key.get(key).into_iter().flatten().next().cloned();
-        let Some((at_ms, field)) = listed.filter(|(at_ms, _)| *at_ms <= ms) else { return Ok(()) };
-        let due_ms = self.load_cell(txn, &self.open(txn, key)?, CellId::field(field.clone()))?.deadline_ms;
-        self.dirty |= due_ms != Some(at_ms);
-        self.note_field_expiry(txn, (key, &field), Some(at_ms), due_ms);
-        Ok(())
-    }
-
-    /// Removes the expired fields of a key, as an `HDEL` of them would.
+    /// Removes what has expired of these fields.
     pub(super) fn expire_fields(
         &mut self,
         txn: &mut Txn<'_>,
         open: &mut OpenKey,
-        due: Due,
+        fields: Vec<Vec<u8>>,
         writing: &mut Writing,
     ) -> Result<(), StoreError> {
-        let (now_ms, fields) = (writing.now_ms(), open.record.counts.of(CellKind::Field));
-        for (_, field) in due {
-            let cell = self.load_cell(txn, open, CellId::field(field))?;
-            let mut seen = ttls_in(&cell.state.live, Some(now_ms));
-            let ttls = Ttls::of_field(&cell.state.live);
-            seen.extend(ttls.into_iter().flat_map(|ttls| ttls.expired_in(&cell.state.live, true, now_ms)));
-            if !seen.is_empty() {
-                self.put_over(txn, open, cell, (&Put::Expired, &[]), seen, writing);
-            }
+        let present = open.record.counts.of(CellKind::Field);
+        for field in fields {
+            self.expire_field(txn, open, CellId::field(field), writing)?;
         }
-        if open.record.counts.of(CellKind::Field) < fields {
+        if open.record.counts.of(CellKind::Field) < present {
             writing.notes.add(&open.key, Noted::Own(EXPIRED));
             if !open.record.is_present() {
                 writing.notes.add(&open.key, Noted::Own("del"));
             }
         }
         Ok(())
+    }
+
+    /// Removes what has expired of a field. Unless every owner has been heard since, it leaves a record of the expiry,
+    /// which hides earlier increments that arrive later.
+    fn expire_field(
+        &mut self,
+        txn: &mut Txn<'_>,
+        open: &mut OpenKey,
+        id: CellId,
+        writing: &mut Writing,
+    ) -> Result<(), StoreError> {
+        let now_ms = writing.now_ms();
+        let cell = self.load_cell(txn, open, id.clone())?;
+        let Some(ttls) = Ttls::of_field(&cell.state.live) else { return Ok(()) };
+        let cutoff = ttls.cutoff(now_ms);
+        writing.moment.at = writing.moment.at.max(cutoff);
+        let has_passed = ttls.key_ms().is_some_and(|ms| ms <= now_ms);
+        let leaves_record = has_passed && writing.moment.sweep != Some(Sweep::AllHeard) && !self.is_alone();
+        let mut seen = dots_where(&cell.state.live, |dot, entry| {
+            let is_due = Label::field_ttl(dot, entry).flatten().is_some_and(|ms| ms <= now_ms);
+            match is_expiry_record(dot, entry) {
+                true => leaves_record || (is_due && writing.moment.sweep.is_some()),
+                false => is_due,
+            }
+        });
+        seen.extend(ttls.expired_in(&cell.state.live, true, now_ms));
+        if !seen.is_empty() {
+            self.put_over(txn, open, cell, (&Put::Expired, &[]), seen, writing);
+        }
+        if leaves_record {
+            let labels = vec![Label::FieldTtl(Some(writing.moment.at.millis())), Label::Expired(cutoff)];
+            self.put_field_labels(txn, open, self.load_cell(txn, open, id)?, (labels, Context::new()), writing);
+        }
+        Ok(())
+    }
+
+    /// Replaces these dots of a field with an entry that has only labels.
+    fn put_field_labels(
+        &mut self,
+        txn: &mut Txn<'_>,
+        open: &mut OpenKey,
+        cell: OpenCell,
+        (labels, seen): (Vec<Label<Actor>>, Context),
+        writing: &mut Writing,
+    ) {
+        let content = Content::Reset { seen: labels.iter().map(|label| label.to_mark(&self.mint())).collect() };
+        self.change(txn, open, cell, Some(content), seen, writing);
     }
 
     /// `HEXPIRE` and `HPERSIST`: replaces the TTLs of a field with one for all that is seen of it.
@@ -206,13 +165,26 @@ impl Partition {
         writing: &mut Writing,
     ) {
         let values = cell.state.live.iter().filter(|(dot, entry)| number::value(dot, entry).is_some());
-        let labels = values.map(|(dot, _)| Label::ValueTtl(*dot)).chain([Label::FieldTtl(ms)]);
-        let content = Content::Reset { seen: labels.map(|label| label.to_mark(&self.mint())).collect() };
-        let seen = ttls_in(&cell.state.live, None);
-        self.change(txn, open, cell, Some(content), seen, writing);
+        let labels = values.map(|(dot, _)| Label::ValueTtl(*dot)).chain([Label::FieldTtl(ms)]).collect();
+        let seen = dots_where(&cell.state.live, is_ttl);
+        self.put_field_labels(txn, open, cell, (labels, seen), writing);
     }
 
-    /// Makes the TTLs of a field after an increment what the field showed before it. A new field has none.
+    /// Gives a TTL to these values of a field. The TTLs of its other siblings stay.
+    pub(super) fn set_ttl_of_values(
+        &mut self,
+        txn: &mut Txn<'_>,
+        open: &mut OpenKey,
+        cell: OpenCell,
+        (values, ms): (&[Dot], u64),
+        writing: &mut Writing,
+    ) {
+        let labels = values.iter().copied().map(Label::ValueTtl).chain([Label::FieldTtl(Some(ms)), Label::KeptTtl]);
+        self.put_field_labels(txn, open, cell, (labels.collect(), Context::new()), writing);
+    }
+
+    /// Makes the TTL of a field after an increment what the field showed before it; a new field has none. In a cluster the
+    /// TTL is recorded with the increment, which keeps it if it survives a concurrent removal.
     pub(super) fn keep_field_ttl(
         &mut self,
         txn: &mut Txn<'_>,
@@ -223,6 +195,10 @@ impl Partition {
         let cell = self.load_cell(txn, open, id)?;
         if cell.state.field_deadline_ms(writing.now_ms()) != before_ms {
             self.set_field_ttl(txn, open, cell, before_ms, writing);
+        } else if before_ms.is_some() && !self.is_alone() {
+            let labels = vec![Label::FieldTtl(before_ms), Label::KeptTtl];
+            let seen = dots_where(&cell.state.live, |dot, entry| Label::all(dot, entry).eq(labels.iter().cloned()));
+            self.put_field_labels(txn, open, cell, (labels, seen), writing);
         }
         Ok(())
     }

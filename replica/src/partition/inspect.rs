@@ -180,7 +180,7 @@ impl Partition {
             let open = self.open(txn, key)?;
             let ttls = self.ttls(txn, &open)?;
             if ttls.as_ref().is_none_or(|ttls| ttls.passed(now_ms) == 0)
-                && self.due_fields(txn, &open, now_ms)?.is_empty()
+                && !self.has_due_fields(txn, &open, now_ms)?
                 && let Some(view) = self.view_of(txn, &open, read)?
             {
                 let string = &open.record.value.live;
@@ -210,8 +210,8 @@ impl Partition {
     ) -> Result<Found, StoreError> {
         let mut open = OpenKey::absent(key);
         self.fill(txn, &mut open, Digest::Unused)??;
-        let due_fields = self.due_fields(txn, &open, now_ms)?;
-        if !open.record.has_deadline && due_fields.is_empty() && (read.is_of_value() || *read == Read::Summary) {
+        let has_due_fields = self.has_due_fields(txn, &open, now_ms)?;
+        if !open.record.has_deadline && !has_due_fields && (read.is_of_value() || *read == Read::Summary) {
             let KeyRecord { counts, value, .. } = open.record;
             let is_present = reading::is_present(&value.live);
             let is_wanted = read.is_of_value() && !value.is_nothing();
@@ -229,9 +229,8 @@ impl Partition {
         if expired == Expired::All {
             return Ok(Found::default());
         }
-        let has_due_fields = !due_fields.is_empty();
         if has_due_fields && expired == Expired::Nothing && matches!(read, Read::Cells(_) | Read::Summary) {
-            let gone = self.expired_fields(txn, &open, due_fields, now_ms)?;
+            let gone = self.hidden_fields(txn, &open, now_ms)?;
             open.record.counts.of_mut(CellKind::Field).into_iter().for_each(|it| *it = it.saturating_sub(gone));
         } else if has_due_fields {
             expired = Expired::Part;

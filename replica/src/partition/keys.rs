@@ -14,6 +14,7 @@ use crate::model::place::{CellId, CellKind};
 use crate::operation::{ByteString, CELL_BYTES, Failure, Found, KeyCount, Observed, Read, Write, Written};
 use crate::partition::Partition;
 use crate::partition::cells::OpenKey;
+use crate::partition::eviction::{Evictable, EvictionCandidate};
 use crate::partition::expiry::hide;
 use crate::partition::increment::Amount;
 use crate::partition::inspect::Page;
@@ -22,6 +23,7 @@ use crate::partition::noted::{Noted, WriteNote};
 use crate::partition::procedure::Procedures;
 use crate::partition::rank_index::{Draft, Order, Orders, Stand};
 use crate::partition::reach::Reach;
+use crate::partition::target::Target;
 use crate::partition::write::{Moment, Put, Writing};
 use crate::record::{CellState, KeyHash, value_bytes};
 use crate::store::Txn;
@@ -311,7 +313,7 @@ impl<'a, 's> Keys<'a, 's> {
     /// # Errors
     /// As [`Keys::write`].
     pub fn edit(&mut self, key: &[u8], value: &[u8]) -> Result<(), Failure> {
-        self.change(key, Some(CellKind::Value), |partition, txn, open, own| {
+        self.change(key, Target::Cell(&CellId::value()), |partition, txn, open, own| {
             partition.edit(txn, open, (value, false), own)
         })
     }
@@ -321,7 +323,7 @@ impl<'a, 's> Keys<'a, 's> {
     /// # Errors
     /// As [`Keys::write`].
     pub fn join(&mut self, key: &[u8], value: &[u8]) -> Result<(), Failure> {
-        self.change(key, Some(CellKind::Value), |partition, txn, open, own| {
+        self.change(key, Target::Cell(&CellId::value()), |partition, txn, open, own| {
             partition.edit(txn, open, (value, true), own)
         })
     }
@@ -337,7 +339,7 @@ impl<'a, 's> Keys<'a, 's> {
         value: &[u8],
         label: Label<Actor>,
     ) -> Result<(), Failure> {
-        self.change(key, Some(cell.kind), |partition, txn, open, own| {
+        self.change(key, Target::Cell(cell), |partition, txn, open, own| {
             let cell = partition.load_cell(txn, open, cell.clone())?;
             let seen = cell.state.live.dots().copied().collect();
             partition.put_over(txn, open, cell, (&Put::Value(value), &[label]), seen, own);
@@ -351,7 +353,7 @@ impl<'a, 's> Keys<'a, 's> {
     /// # Errors
     /// As [`Keys::write`].
     pub fn add_inexact(&mut self, key: &[u8], cell: &CellId, by: &[u8]) -> Result<(), Failure> {
-        self.change(key, Some(cell.kind), |partition, txn, open, own| {
+        self.change(key, Target::Cell(cell), |partition, txn, open, own| {
             partition.add(txn, open, partition.load_cell(txn, open, cell.clone())?, Amount::Text(by), own)
         })
     }
@@ -362,7 +364,9 @@ impl<'a, 's> Keys<'a, 's> {
     /// # Errors
     /// As [`Keys::write`].
     pub fn expire_only(&mut self, key: &[u8], values: &[Dot], at_ms: u64) -> Result<(), Failure> {
-        self.change(key, None, |partition, txn, open, own| partition.set_ttl_of(txn, open, (values, at_ms), own))
+        self.change(key, Target::AnyType(&CellId::deadline()), |partition, txn, open, own| {
+            partition.set_ttl_of(txn, open, (values, at_ms), own)
+        })
     }
 
     /// Makes what is seen of a hash field expire at a time, or with `None` never. Every node needs
@@ -371,8 +375,9 @@ impl<'a, 's> Keys<'a, 's> {
     /// # Errors
     /// As [`Keys::write`].
     pub fn expire_field(&mut self, key: &[u8], field: &[u8], at_ms: Option<u64>) -> Result<(), Failure> {
-        self.change(key, None, |partition, txn, open, own| {
-            let cell = partition.load_cell(txn, open, CellId::field(field))?;
+        let id = CellId::field(field);
+        self.change(key, Target::AnyType(&id), |partition, txn, open, own| {
+            let cell = partition.load_cell(txn, open, id.clone())?;
             if cell.was_present {
                 partition.set_field_ttl(txn, open, cell, at_ms, own);
             }
@@ -380,16 +385,54 @@ impl<'a, 's> Keys<'a, 's> {
         })
     }
 
+    /// Writes what a key shows again under new dots, so that it survives a concurrent removal. Values keep their times,
+    /// so a concurrent overwrite still shows, and a counter becomes its current value. O(cells).
+    ///
+    /// # Errors
+    /// As [`Keys::write`].
+    pub fn rewrite(&mut self, key: &[u8]) -> Result<(), Failure> {
+        self.change(key, Target::AnyType(&CellId::deadline()), |partition, txn, open, own| {
+            txn.expect(open.record.cells)?;
+            let ids = partition.cell_ids(txn, open)?.into_iter().filter(|id| id.kind != CellKind::Deadline);
+            ids.into_iter().try_for_each(|id| partition.rewrite_cell(txn, open, id, own))
+        })
+    }
+
+    /// As [`Keys::rewrite`], for one hash field.
+    ///
+    /// # Errors
+    /// As [`Keys::write`].
+    pub fn rewrite_field(&mut self, key: &[u8], field: &[u8]) -> Result<(), Failure> {
+        let id = CellId::field(field);
+        self.change(key, Target::AnyType(&id), |partition, txn, open, own| {
+            partition.rewrite_cell(txn, open, id.clone(), own)
+        })
+    }
+
+    /// Returns about `count` stored keys that may be evicted, from a hash on, and those that expire first. Keys that clients
+    /// no longer see are among them.
+    ///
+    /// # Errors
+    /// As [`Keys::read`].
+    pub fn eviction_candidates(
+        &self,
+        which: Evictable,
+        from: KeyHash,
+        count: usize,
+    ) -> Result<Vec<EvictionCandidate>, StoreError> {
+        self.reach.current().eviction_candidates(self.txn, which, (from, count), self.now_ms())
+    }
+
     fn change(
         &mut self,
         key: &[u8],
-        wanted: Option<CellKind>,
+        target: Target<'_>,
         change: impl FnOnce(&mut Partition, &mut Txn<'_>, &mut OpenKey, &mut Writing) -> Result<(), StoreError>,
     ) -> Result<(), Failure> {
         let (mut own, key) = (self.begin_write()?, self.locate(key)?);
         self.reach
             .current_mut()
-            .change_key(self.txn, &key, wanted, &mut own, |it, txn, open, own| Ok(change(it, txn, open, own)?))?;
+            .change_key(self.txn, &key, target, &mut own, |it, txn, open, own| Ok(change(it, txn, open, own)?))?;
         self.end_write(own)
     }
 

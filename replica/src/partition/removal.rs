@@ -13,7 +13,6 @@ use crate::digest::hash_of;
 use crate::error::StoreError;
 use crate::id::{Actor, Cell, Dot};
 use crate::model::place::{CellId, CellKind, Counts};
-use crate::partition::write::Put;
 use crate::partition::{OpenCell, OpenKey, Partition};
 use crate::record;
 use crate::store::Txn;
@@ -97,11 +96,6 @@ impl Partition {
                 }
                 _ => false,
             })
-    }
-
-    /// Returns whether the removal of a key would leave a counter reset.
-    pub(crate) fn has_counter(&self, txn: &Txn<'_>, key: &[u8]) -> Result<bool, StoreError> {
-        Ok(!self.see_cells(txn, &self.open(txn, key)?, &Put::Nothing, &mut Context::new())?.is_empty())
     }
 
     /// Returns whether this node can remove a key's cells, or with `None` all keys, without reading them.

@@ -218,7 +218,13 @@ impl Partition {
     }
 
     /// Notes what a key is before a write, and dates the write after what has expired.
-    pub(super) fn before_write(open: &OpenKey, ttls: Option<&Ttls>, writing: &mut Writing) -> Before {
+    pub(super) fn before_write(
+        &self,
+        txn: &Txn<'_>,
+        open: &OpenKey,
+        ttls: Option<&Ttls>,
+        writing: &mut Writing,
+    ) -> Result<Before, StoreError> {
         let now_ms = writing.now_ms();
         let remembered = ttls.filter(|it| it.remembered_since_ms().is_some()).map(|ttls| ttls.cutoff(now_ms));
         writing.moment.at = writing.moment.at.max(remembered.unwrap_or_default());
@@ -226,7 +232,8 @@ impl Partition {
         let values = open.record.value.live.iter().filter(|(dot, entry)| number::value(dot, entry).is_some());
         let values =
             ttls.map_or(Vec::new(), |ttls| values.map(|(dot, entry)| (*dot, ttls.value_ms(dot, entry))).collect());
-        Before { is_present: open.record.is_present(), shown_ms, values, remembered, events: writing.changes.len() }
+        let is_present = if ttls.is_some() { self.is_shown(txn, open, now_ms)? } else { open.record.is_present() };
+        Ok(Before { is_present, shown_ms, values, remembered, events: writing.changes.len() })
     }
 
     /// Updates TTLs after a write. A new value gets the longest TTL of those it replaced, and other new entries get the
@@ -255,7 +262,7 @@ impl Partition {
         }
         if writing.changes.len() == before.events {
             // Only what had expired was removed.
-        } else if !(before.is_present && open.record.is_present()) {
+        } else if !(before.is_present && self.is_shown(txn, open, writing.now_ms())?) {
             self.replace_ttls(txn, open, &|labels| !is_memory(labels), None, writing)?;
         } else if keeps {
             self.drop_unused_ttls(txn, open, writing)?;

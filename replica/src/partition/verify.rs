@@ -200,9 +200,10 @@ impl Partition {
         self.sums.tree.as_ref().map(|_| self.sums.bytes)
     }
 
-    /// Returns the size and the number of the key and cell records. Before the first scrub ends, they may be too low.
+    /// Returns the size and the number of the key and cell records of a replica. Before the first scrub ends, they may be
+    /// too low.
     pub(crate) fn size(&self) -> (u64, u64) {
-        (self.sums.bytes, self.meta.live_keys + self.sums.cells)
+        if self.is_replica { (self.sums.bytes, self.meta.live_keys + self.sums.cells) } else { (0, 0) }
     }
 
     /// Returns the paths of the keys that the scrub reads next: one more than `most`, if there are as many.

@@ -12,10 +12,12 @@ use crate::model::place::{CellId, CellKind, Place};
 use crate::operation::{ByteString, Failure, Observed, Write, Written};
 use crate::partition::cells::Digest;
 use crate::partition::cursor::Cells;
+use crate::partition::field_expiry::{inherited_ms, is_expiry_record};
 use crate::partition::noted::{Noted, Notes};
 use crate::partition::procedure::Procedures;
 use crate::partition::rank_index::{INDEXED_FROM_SCORES, Stand};
 use crate::partition::removal::is_of_counters;
+use crate::partition::target::Target;
 use crate::partition::{Keys, OpenCell, OpenKey, Partition};
 use crate::record::value_bytes;
 use crate::store::Txn;
@@ -27,6 +29,8 @@ pub(super) enum Put<'a> {
     Nothing,
     /// Nothing, and no increment is cancelled: a counter that goes on elsewhere survives whole.
     Expired,
+    /// Nothing, not even the record of increments that were cancelled before.
+    Evicted,
 }
 
 /// The time and circumstances of a write.
@@ -118,7 +122,7 @@ impl Partition {
         let change = |this: &mut Self, txn: &mut Txn<'_>, open: &mut OpenKey, writing: &mut Writing| {
             this.write_open(txn, open, write, writing)
         };
-        self.change_key(txn, key, kind_wanted(write), writing, change)
+        self.change_key(txn, key, Target::Write(write), writing, change)
     }
 
     /// Writes a cell whose name contains this event's dot, without looking for an existing one.
@@ -130,7 +134,9 @@ impl Partition {
         value: &[u8],
         writing: &mut Writing,
     ) -> Result<(), Failure> {
-        self.change_key(txn, key, Some(cell.kind), writing, |this, txn, open, writing| {
+        // Its name does not matter: no such cell exists yet.
+        let of_kind = CellId { kind: cell.kind, name: Vec::new() };
+        self.change_key(txn, key, Target::Cell(&of_kind), writing, |this, txn, open, writing| {
             writing.written.changed += 1;
             let cell = OpenCell { stood: Stand::Nowhere, ..OpenCell::absent(cell) };
             this.put(txn, open, cell, &Put::Value(value), writing);
@@ -147,7 +153,7 @@ impl Partition {
         values: &[ByteString],
         writing: &mut Writing,
     ) -> Result<(), Failure> {
-        self.change_key(txn, key, None, writing, |this, txn, open, writing| {
+        self.change_key(txn, key, Target::AnyType(id), writing, |this, txn, open, writing| {
             let cell = this.load_cell(txn, open, id.clone())?;
             if id.kind == CellKind::Member {
                 this.put(txn, open, cell, &Put::Member, writing);
@@ -157,22 +163,23 @@ impl Partition {
         })
     }
 
-    /// Changes one key, if it is of this kind or there is none. What has expired is removed first.
+    /// Changes one key, if it has the type of the target or does not exist. What has expired is removed first.
     pub(super) fn change_key(
         &mut self,
         txn: &mut Txn<'_>,
         key: &[u8],
-        wanted: Option<CellKind>,
+        target: Target<'_>,
         writing: &mut Writing,
         change: impl FnOnce(&mut Self, &mut Txn<'_>, &mut OpenKey, &mut Writing) -> Result<(), Failure>,
     ) -> Result<(), Failure> {
         let events = writing.changes.len();
+        let wanted = target.kind();
         let mut open = OpenKey::absent(key);
         self.fill(txn, &mut open, Digest::Wanted)??;
         let mut ttls = self.ttls(txn, &open)?;
         let due = ttls.take_if(|ttls| ttls.passed(writing.now_ms()) > 0);
         // What has expired is removed only if the write is executed; one that takes every kind of key is.
-        let fields = self.due_fields(txn, &open, writing.now_ms())?;
+        let fields = self.fields_to_expire(txn, &open, target, writing.now_ms())?;
         let removes = due.is_some() || !fields.is_empty();
         let undo = (removes && wanted.is_some()).then(|| Box::new((txn.mark(), self.meta.clone(), self.dirty)));
         if !fields.is_empty() {
@@ -182,8 +189,8 @@ impl Partition {
             self.expire(txn, &mut open, &due, writing)?;
             ttls = self.ttls(txn, &open)?;
         }
-        let (before, scores) =
-            (Self::before_write(&open, ttls.as_ref(), writing), open.record.counts.of(CellKind::Score));
+        let before = self.before_write(txn, &open, ttls.as_ref(), writing)?;
+        let scores = open.record.counts.of(CellKind::Score);
         if let Err(refused) = check_kind(&open, wanted).and_then(|()| change(self, txn, &mut open, writing)) {
             if let Some((mark, meta, dirty)) = undo.map(|undo| *undo) {
                 txn.go_back(&mark);
@@ -286,7 +293,7 @@ impl Partition {
         Ok(())
     }
 
-    /// Replaces everything live in a cell.
+    /// Replaces everything live in a cell, except for the record of an expiry.
     pub(super) fn put(
         &mut self,
         txn: &mut Txn<'_>,
@@ -295,7 +302,8 @@ impl Partition {
         put: &Put<'_>,
         writing: &mut Writing,
     ) {
-        let seen: Context = cell.state.live.dots().copied().collect();
+        let stays = |dot, entry| cell.deadline_ms.is_some() && is_expiry_record(dot, entry);
+        let seen = cell.state.live.iter().filter(|(dot, entry)| !stays(dot, entry)).map(|(dot, _)| *dot).collect();
         self.put_over(txn, open, cell, (put, &[]), seen, writing);
     }
 
@@ -361,7 +369,7 @@ impl Partition {
         let says = match put {
             Put::Value(bytes) => Content::Value { bytes: bytes.to_vec(), seen: Vec::new() },
             Put::Member => Content::Member,
-            Put::Nothing | Put::Expired => return false,
+            Put::Nothing | Put::Expired | Put::Evicted => return false,
         };
         let stays = self.unshown(cell, &says);
         writing.written.own.context.extend(stays);
@@ -388,14 +396,21 @@ impl Partition {
         let puts = values.iter().map(|value| Put::Value(&value.0));
         let puts = if values.is_empty() { vec![Put::Nothing] } else { puts.collect() };
         let before = writing.notes.are_wanted().then(|| reading::siblings(&cell.state.live).len());
+        let kept_ms = cell.deadline_ms.filter(|_| id.kind == CellKind::Field && !values.is_empty());
+        let kept_ms = kept_ms.and_then(|_| inherited_ms(&cell.state, &observed.context, writing.now_ms()));
+        let mut dots = Vec::new();
         for put in &puts {
+            dots.extend(kept_ms.map(|_| self.mint()));
             let content = self.content(&cell, &observed.context, put, &observed.seen);
             self.change_open(txn, open, &mut cell, content, observed.context.clone(), writing);
         }
         let siblings = reading::siblings(&cell.state.live).len();
         before.into_iter().for_each(|before| writing.note_siblings(open, &cell, before, siblings));
         writing.written.siblings = siblings as u64;
-        self.store_cell(txn, open, cell);
+        match kept_ms {
+            Some(ms) => self.set_ttl_of_values(txn, open, cell, (&dots, ms), writing),
+            None => self.store_cell(txn, open, cell),
+        }
         Ok(())
     }
 
@@ -469,7 +484,13 @@ impl Partition {
 
     /// Builds the content of the new dot. It keeps the marks of replaced counter runs that a live tally still needs, or
     /// that an event not yet known everywhere might need.
-    fn content(&self, cell: &OpenCell, seen: &Context, put: &Put<'_>, noted: &[Seen]) -> Option<Content<Actor>> {
+    pub(super) fn content(
+        &self,
+        cell: &OpenCell,
+        seen: &Context,
+        put: &Put<'_>,
+        noted: &[Seen],
+    ) -> Option<Content<Actor>> {
         let mut marks = Vec::new();
         if cell.state.live.iter().any(|(_, entry)| is_of_counters(&entry.content)) || !noted.is_empty() {
             marks = self.marks(cell, seen, noted, !matches!(put, Put::Expired));
@@ -477,6 +498,7 @@ impl Partition {
         match put {
             Put::Value(bytes) => Some(Content::Value { bytes: bytes.to_vec(), seen: marks }),
             Put::Member => Some(Content::Member),
+            Put::Evicted => None,
             Put::Nothing | Put::Expired if marks.is_empty() => None,
             Put::Nothing | Put::Expired => Some(Content::Reset { seen: marks }),
         }
@@ -525,7 +547,7 @@ impl Partition {
     }
 
     /// Mints the event and applies it to a cell that is stored later.
-    fn change_open(
+    pub(super) fn change_open(
         &mut self,
         txn: &mut Txn<'_>,
         open: &mut OpenKey,
@@ -539,21 +561,6 @@ impl Partition {
         let change = Change { place, dot: self.mint(), entry, seen };
         self.apply_to_cell(txn, open, cell, &change);
         writing.own(change);
-    }
-}
-
-/// Returns the type that an existing key must have for this write.
-fn kind_wanted(write: &Write) -> Option<CellKind> {
-    match write {
-        Write::Put(kind, _) | Write::Remove(kind, _) => Some(*kind),
-        Write::Add(_) => Some(CellKind::Member),
-        Write::Increment(id, _)
-        | Write::IncrementBy(id, _)
-        | Write::PutObserved(id, ..)
-        | Write::PutIfCurrent(id, ..) => Some(id.kind),
-        // A removal of exactly what was read must work on every side of a type conflict.
-        Write::Set(_) | Write::RemoveObserved(..) | Write::RemoveKey => None,
-        Write::Clear | Write::ClearNamespace(_) | Write::Call(_) => None,
     }
 }
 

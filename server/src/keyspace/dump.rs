@@ -120,14 +120,9 @@ impl Dump {
                 Contents::hash(cells.filter_map(field).collect())
             }
             CellKind::Entry => {
-                let progress = |marks: Marks| {
-                    let entries = found.of(kind).filter_map(|(name, cell)| Some((EntryId::from_name(name)?, cell)));
-                    let late = entries.filter(|(id, cell)| *id <= marks.last && marks.is_unread(*id, cell));
-                    marks.for_copy(late.map(|(id, _)| id).collect())
-                };
                 let notes = found.of(CellKind::Note).filter(|(name, _)| !document::is_part(name));
                 let notes = notes.filter_map(|(name, cell)| match group::marks_in(name, cell) {
-                    Some(marks) => Some((owned(name), progress(marks))),
+                    Some(marks) => Some((owned(name), progress_for_copy(&marks, found))),
                     None => with_value((name, cell)),
                 });
                 let notes = notes.map(|(name, value)| (group::beside_entries(&name.0), value));
@@ -229,6 +224,26 @@ impl Dump {
         }
         postcard::from_bytes(body).ok()
     }
+}
+
+/// Encodes a group's progress by the ids of the entries, for a stream whose entries get new dots.
+fn progress_for_copy(marks: &Marks, stream: &Found) -> ByteString {
+    let entries = stream.of(CellKind::Entry).filter_map(|(name, cell)| Some((EntryId::from_name(name)?, cell)));
+    let late = entries.filter(|(id, cell)| *id <= marks.last && marks.is_unread(*id, cell));
+    marks.for_copy(late.map(|(id, _)| id).collect())
+}
+
+/// Writes a key again, so that it survives a concurrent removal. Consumer groups keep their progress.
+pub(crate) fn rewrite(key: &[u8], keys: &mut Keys<'_, '_>) -> Result<(), Failure> {
+    let has_entries = keys.read(key, &Read::Summary)?.counts.of(CellKind::Entry) > 0;
+    let stream = if has_entries { keys.read(key, &Read::All)? } else { Found::default() };
+    keys.rewrite(key)?;
+    for (name, cell) in stream.of(CellKind::Note) {
+        let Some(marks) = group::marks_in(name, cell) else { continue };
+        let note = group::copied_note(name, &progress_for_copy(&marks, &stream), keys);
+        keys.write(key, &Write::Put(CellKind::Note, vec![(name.into(), note)]))?;
+    }
+    Ok(())
 }
 
 /// Sets a key's expiry time.

@@ -4,7 +4,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64};
 use std::sync::{PoisonError, RwLock};
 
-use replica::Usage;
+use replica::{Evictable, Usage};
 use tokio::sync::Notify;
 
 use crate::config::EvictionPolicy;
@@ -34,6 +34,7 @@ struct Share {
     bytes: AtomicU64,
     records: AtomicU64,
     keys: AtomicU64,
+    coordinated_keys: AtomicU64,
 }
 
 /// The shared state of a node's memory limit.
@@ -106,6 +107,15 @@ impl Memory {
         self.shares.iter().map(|share| share.keys.load(Relaxed)).sum()
     }
 
+    pub(crate) fn note_coordinated_keys(&self, worker: usize, keys: u64) {
+        self.shares[worker].coordinated_keys.store(keys, Relaxed);
+    }
+
+    /// Returns the number of keys in the partitions that this node coordinates, as of the last second.
+    pub(crate) fn coordinated_keys(&self) -> u64 {
+        self.shares.iter().map(|share| share.coordinated_keys.load(Relaxed)).sum()
+    }
+
     /// Returns the size of the keys' records, which `maxdisk` limits.
     pub(crate) fn stored_bytes(&self) -> u64 {
         self.shares.iter().map(|share| share.bytes.load(Relaxed)).sum()
@@ -149,6 +159,13 @@ impl Node {
     /// Returns the share of the keys that eviction still has to remove, once it has begun.
     pub(crate) fn share_to_evict(&self) -> f64 {
         self.excess(SLACK_PART)
+    }
+
+    /// Returns whether another node may be evicting a key because it has a TTL, without having heard that it lost it.
+    pub(crate) fn others_evict_by_ttl(&self) -> bool {
+        let policy = self.config.eviction();
+        let is_volatile = policy != EvictionPolicy::Noeviction && policy.evictable() == Evictable::KeysWithTtl;
+        is_volatile && !self.is_standalone()
     }
 
     fn can_evict(&self) -> bool {

@@ -1,7 +1,8 @@
 //! Evicts keys while a node is over `maxmemory` or `maxdisk`.
 //!
 //! A round samples the partitions that the node owns, and removes the best candidates from the node's own copy. So a node
-//! evicts only what frees its own memory, whichever nodes it can reach. Each removal replicates like a `DEL`.
+//! evicts only what frees its own memory, whichever nodes it can reach. Records that clients no longer see, such as expired
+//! keys that wait for an unreachable owner, go first. Each removal replicates.
 
 use std::sync::atomic::Ordering;
 
@@ -38,7 +39,7 @@ pub(super) async fn make_room(node: &Node) -> bool {
 async fn round(node: &Node) -> bool {
     let wanted = ((node.share_to_evict() * node.memory.keys() as f64).ceil() as usize).clamp(1, ROUND_KEYS);
     let (view, samples) = (node.view(), LEAST_SAMPLES.max(wanted * SAMPLES_PER_KEY));
-    let is_owned = |partition: &PartitionId| view.replicas(*partition).serving.contains(&node.id);
+    let is_owned = |partition: &PartitionId| view.replicas(*partition).contains(node.id);
     let mut partitions: Vec<_> = PartitionId::all().take(node.slots.partitions().into()).filter(is_owned).collect();
     fastrand::shuffle(&mut partitions);
     let count = PARTITION_SAMPLES.max(samples / partitions.len().max(1)) as u32;

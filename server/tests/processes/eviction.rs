@@ -65,3 +65,24 @@ fn an_eviction_replicates_and_a_netsplit_does_not_empty_a_node() {
     assert_eq!(clients[0].run_all("CONFIG SET maxmemory 0; DOT.FAULT HEAL"), "OK; OK");
     clients[2].until("DBSIZE", |keys| keys.parse::<u32>().is_ok_and(|keys| (150..210).contains(&keys)));
 }
+
+#[test]
+fn with_a_node_down_a_cache_evicts_expired_keys_and_counters() {
+    let data = tempfile::tempdir().expect("a directory");
+    let [a, b, mut c] = three_nodes(data.path());
+    c.kill();
+    for node in [&a, &b] {
+        node.client().until("DOT.LAYOUT SHOW", |shown| shown.matches("alive\n1").count() == 2);
+        assert_eq!(node.client().run("CONFIG SET maxmemory-policy allkeys-lru maxmemory 2mb"), "OK");
+    }
+    let mut client = a.client();
+    assert_eq!(fill(&mut client, "expired", 300, " PX 1"), None);
+    let name = "n".repeat(5_000);
+    for at in 0..300 {
+        assert_eq!(client.run(&format!("INCR {name}{at}")), "1");
+        if at % 2 == 0 {
+            client.run(&format!("DEL {name}{at}"));
+        }
+    }
+    assert_eq!(fill(&mut client, "fresh", 100, ""), None);
+}

@@ -37,7 +37,8 @@ pub enum Label<A> {
     /// concurrently on the original applies to this value too.
     Origin(Dot<A>),
     /// The TTL of a hash field, as an expiry time in milliseconds since 1970; `None` after `HPERSIST`. It is a reset in
-    /// the field's own cell, and its [`Label::ValueTtl`]s name the values that it applies to.
+    /// the field's own cell, and its [`Label::ValueTtl`]s name the values that it applies to. With [`Label::KeptTtl`] or
+    /// [`Label::Expired`], the entry is that instead; a release that knows neither on a field takes it for a TTL.
     FieldTtl(Option<u64>),
 }
 

@@ -68,32 +68,49 @@ impl<A: Actor> Ttls<A> {
                     Label::ValueTtl(value) => ttls.values.extend(limit.map(|limit| (value, limit.ms))),
                     Label::KeyTtl => ttls.key = ttls.key.max(limit),
                     Label::KeptTtl => kept.extend(limit),
-                    Label::Expired(before) => {
-                        let (known, written) = ttls.expired.unwrap_or_default();
-                        ttls.expired = Some((known.max(before), written.max(entry.at)));
-                    }
+                    Label::Expired(before) => ttls.remember(before, entry.at),
                     _ => {}
                 }
             }
         }
-        // A kept TTL never changes the key's time. If it has the same, it covers its write even after a fast clock.
-        let set = ttls.key;
-        ttls.key = kept.into_iter().filter(|kept| set.is_none_or(|set| set.ms == kept.ms)).chain(set).max();
+        ttls.add_kept(kept);
         ttls.sorted()
     }
 
     /// Reads the TTLs in the cell of a hash field, if it has any. Each applies to the values that its writer had seen, and
-    /// to the increments made before it runs out.
+    /// to the increments made before it runs out. [`Label::KeptTtl`] and [`Label::Expired`] mean what they do for a key.
     #[must_use]
     pub fn of_field(cell: &Cell<A>) -> Option<Self> {
         let mut ttls = Self { values: Vec::new(), key: None, unlabelled: None, expired: None };
+        let mut kept = SmallVec::<[Limit; 2]>::new();
         for (dot, entry) in cell.iter() {
             let Some(ms) = Label::field_ttl(dot, entry).map(|ms| ms.unwrap_or(NEVER_MS)) else { continue };
-            ttls.key = ttls.key.max(Some(Limit { ms, written: entry.at }));
-            let value = |label| if let Label::ValueTtl(value) = label { Some((value, ms)) } else { None };
-            ttls.values.extend(Label::all(dot, entry).filter_map(value));
+            let limit = Limit { ms, written: entry.at };
+            let mut is_set = true;
+            for label in Label::all(dot, entry) {
+                is_set &= !matches!(label, Label::KeptTtl | Label::Expired(_));
+                match label {
+                    Label::ValueTtl(value) => ttls.values.push((value, ms)),
+                    Label::KeptTtl => kept.push(limit),
+                    Label::Expired(before) => ttls.remember(before, entry.at),
+                    _ => {}
+                }
+            }
+            ttls.key = ttls.key.max(is_set.then_some(limit));
         }
-        ttls.key.is_some().then(|| ttls.sorted())
+        ttls.add_kept(kept);
+        (ttls.key.is_some() || ttls.expired.is_some()).then(|| ttls.sorted())
+    }
+
+    fn remember(&mut self, before: Hlc, written: Hlc) {
+        let (known, known_written) = self.expired.unwrap_or_default();
+        self.expired = Some((known.max(before), known_written.max(written)));
+    }
+
+    /// A kept TTL never changes a time that was set. If it has the same, it covers its write even after a fast clock.
+    fn add_kept(&mut self, kept: impl IntoIterator<Item = Limit>) {
+        let set = self.key;
+        self.key = kept.into_iter().filter(|kept| set.is_none_or(|set| set.ms == kept.ms)).chain(set).max();
     }
 
     /// Keeps the longest TTL of each value.

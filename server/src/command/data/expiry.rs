@@ -122,10 +122,13 @@ pub(crate) fn put_deadline(keys: &mut Keys<'_, '_>, key: &[u8], deadline_ms: u64
 }
 
 /// Removes a key's TTL, and returns whether it had one. It writes "never" explicitly, so that a concurrent TTL does not
-/// win.
-pub(crate) fn remove_deadline(keys: &mut Keys<'_, '_>, key: &[u8]) -> Result<bool, Refused> {
+/// win, and under a volatile policy the contents again, so that a concurrent eviction does not.
+pub(crate) fn remove_deadline(keys: &mut Keys<'_, '_>, key: &[u8], node: &Node) -> Result<bool, Refused> {
     if deadline_of(keys, key)?.is_none() {
         return Ok(false);
+    }
+    if node.others_evict_by_ttl() {
+        crate::keyspace::dump::rewrite(key, keys)?;
     }
     keys.write(key, &Write::Put(CellKind::Deadline, vec![(ByteString::default(), NEVER.into())]))?;
     Ok(true)
@@ -207,8 +210,8 @@ fn end(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, unit: Deadline, comma
     Ok(Reply::Integer(1))
 }
 
-fn persist(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, _: &Arc<Node>) -> Done {
-    Ok(Reply::Integer(remove_deadline(keys, arguments.get(1))?.into()))
+fn persist(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) -> Done {
+    Ok(Reply::Integer(remove_deadline(keys, arguments.get(1), node)?.into()))
 }
 
 fn ttl(arguments: &Arguments<'_>, session: &mut Session, node: &Arc<Node>) -> Step {

@@ -135,6 +135,14 @@ impl<'h, 'a, 's> Hash<'h, 'a, 's> {
         Ok(true)
     }
 
+    /// Removes the TTL of a field. Another node may be evicting it as expired, so under a volatile policy it is written again.
+    fn persist(&mut self, name: &[u8], node: &Node) -> Result<bool, Refused> {
+        if node.others_evict_by_ttl() {
+            self.keys.rewrite_field(self.key, name)?;
+        }
+        self.expire(name, None)
+    }
+
     /// Builds a reply from one for each field, and records the events.
     fn each(mut self, names: &[&[u8]], reply: impl Fn(&mut Self, &[u8], Option<Field>) -> Done) -> Done {
         let mut replies = Vec::with_capacity(names.len());
@@ -177,7 +185,7 @@ fn hpersist(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>
         Ok(Reply::Integer(match field {
             None => NO_FIELD,
             Some((_, None)) => NO_TTL,
-            Some(_) => hash.expire(name, None)?.into(),
+            Some(_) => hash.persist(name, node)?.into(),
         }))
     })
 }
@@ -209,8 +217,10 @@ fn hgetex(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) 
     };
     Hash::new(arguments, keys).each(&names, |hash, name, field| {
         let Some((value, current_ms)) = field else { return Ok(Reply::Null) };
-        if let Some(at_ms) = wanted.filter(|at_ms| at_ms.is_some() || current_ms.is_some()) {
-            hash.expire(name, at_ms)?;
+        match wanted {
+            Some(at_ms @ Some(_)) => drop(hash.expire(name, at_ms)?),
+            Some(None) if current_ms.is_some() => drop(hash.persist(name, node)?),
+            _ => {}
         }
         Ok(Reply::bulk(value))
     })

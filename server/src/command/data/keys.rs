@@ -21,6 +21,7 @@ use crate::node::Node;
 use crate::node::budget::Budget;
 use crate::request::arguments::Arguments;
 use crate::request::background::{Background, LARGE_CELLS};
+use crate::request::call::{Across, Call};
 use crate::request::error::{first_refusal, refusal};
 use crate::request::session::Session;
 use crate::request::step::Step;
@@ -300,7 +301,22 @@ fn flush(write: Write, arguments: &Arguments<'_>, session: &Session, node: &Arc<
     }
     node.tracking.begin_flush();
     let flushing = Flushing(Arc::clone(node));
-    clear(everywhere(session, node, &Operation::Write(write)), 1).at_the_end(|| drop(flushing))
+    let step = match node.spans_slots() {
+        true => clear_atomically(&write, session, node),
+        false => clear(everywhere(session, node, &Operation::Write(write)), 1),
+    };
+    step.at_the_end(|| drop(flushing))
+}
+
+/// Clears all partitions of a single node in one batch, so that a crash keeps all keys or none.
+fn clear_atomically(write: &Write, session: &Session, node: &Node) -> Step {
+    let database = if let Write::ClearNamespace(database) = write { Some(*database) } else { None };
+    let call = Call::Flush(database).encode();
+    let across = Across { partitions: PartitionId::all().collect(), writes: true, call: &call.0 };
+    Step::ask_one(of_partition(session, node, across.to_operation()), |answer, node| match answer {
+        Answer::Written(_) => Reply::ok().into(),
+        other => refusal(&other, node).into(),
+    })
 }
 
 /// Clears a few partitions per round. If all were sent at once, the last requests would time out.

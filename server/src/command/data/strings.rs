@@ -324,7 +324,7 @@ fn getdel(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, _: &Arc<Node>) -> 
     Ok(before.into())
 }
 
-fn getex(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, _: &Arc<Node>) -> Done {
+fn getex(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>) -> Done {
     let key = arguments.get(1);
     let word = arguments.word(2);
     let deadline = match (word.as_str(), arguments.len()) {
@@ -341,7 +341,7 @@ fn getex(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, _: &Arc<Node>) -> D
         Some(to_ms) if value.is_some() => match to_ms {
             Some(at_ms) if at_ms <= keys.now_ms() => drop(keys.write(key, &Write::RemoveKey)?),
             Some(at_ms) => put_deadline(keys, key, at_ms)?,
-            None => drop(crate::command::data::expiry::remove_deadline(keys, key)?),
+            None => drop(crate::command::data::expiry::remove_deadline(keys, key, node)?),
         },
         _ => {}
     }

@@ -1,0 +1,215 @@
+//! Removes keys to make room, and protects a key against a concurrent removal.
+//!
+//! An eviction leaves no record: whatever it left would count towards the limit for as long as an owner is away. So no
+//! replica can tell it from a `DEL`, and a key survives it only by being written again.
+
+use std::collections::BTreeSet;
+use std::ops::ControlFlow;
+
+use crdt::rules::{Label, number};
+use crdt::{Content, reading};
+
+use crate::context::Context;
+use crate::error::StoreError;
+use crate::message::Change;
+use crate::model::place::{CellId, CellKind};
+use crate::operation::{Failure, Read, Write};
+use crate::partition::expiry::{Expired, Ttls};
+use crate::partition::field_expiry::{hide_field, is_expiry_record};
+use crate::partition::meter::Meter;
+use crate::partition::write::{Moment, Put, Sweep, Writing};
+use crate::partition::{OpenKey, Partition};
+use crate::record::{self, KeyHash};
+use crate::store::Txn;
+
+/// A time by which every TTL has passed.
+const END_OF_TIME_MS: u64 = u64::MAX - 1;
+
+/// The keys that an eviction may remove. Whatever clients no longer see may always be removed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Evictable {
+    /// All keys.
+    AnyKey,
+    /// Keys that have nothing without a TTL.
+    KeysWithTtl,
+}
+
+/// The result of an eviction.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Evicted {
+    /// A key that clients could see was removed.
+    Key,
+    /// Only records that clients could not see were removed, such as those of an expired key.
+    Hidden,
+    /// Nothing was removed.
+    Nothing,
+}
+
+/// A stored key that may be evicted.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct EvictionCandidate {
+    /// Its stored name.
+    pub key: Vec<u8>,
+    /// Its expiry time, in Unix milliseconds.
+    pub expires_ms: Option<u64>,
+    /// Whether its eviction removes nothing that clients see.
+    pub is_hidden: bool,
+    /// Whether it is a removed counter that another node has incremented. Once it is evicted, a concurrent increment by
+    /// that node brings back the removed ones, so other keys should go first.
+    pub guards_removal: bool,
+}
+
+impl Partition {
+    /// Returns about `count` keys from a hash on, and up to as many that are first in the expiry indexes.
+    pub(super) fn eviction_candidates(
+        &self,
+        txn: &Txn<'_>,
+        which: Evictable,
+        (from, count): (KeyHash, usize),
+        now_ms: u64,
+    ) -> Result<Vec<EvictionCandidate>, StoreError> {
+        if self.size().0 == 0 && self.meta.live_keys == 0 {
+            return Ok(Vec::new());
+        }
+        let mut keys = BTreeSet::new();
+        for from in [from, KeyHash(0)] {
+            txn.scan(&record::keys(self.id), &record::keys_from(self.id, from), &mut |path, _| {
+                keys.extend(record::key_in(path).map(<[u8]>::to_vec));
+                if keys.len() < count { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+            })?;
+        }
+        let until_ms = if which == Evictable::KeysWithTtl { u64::MAX } else { now_ms };
+        keys.extend(self.due_between(txn, (0, until_ms), count)?.0.into_iter().map(|(_, key)| key));
+        keys.extend(self.keys_with_due_fields(txn, now_ms)?.into_iter().take(count).map(|(_, key)| key));
+        keys.into_iter().filter_map(|key| self.candidate(txn, key, which, now_ms).transpose()).collect()
+    }
+
+    fn candidate(
+        &self,
+        txn: &Txn<'_>,
+        key: Vec<u8>,
+        which: Evictable,
+        now_ms: u64,
+    ) -> Result<Option<EvictionCandidate>, StoreError> {
+        let open = self.open(txn, &key)?;
+        let found = self.read_metered(txn, &key, &Read::Summary, &Meter::new(usize::MAX), now_ms)?;
+        let is_hidden = match which {
+            _ if open.record.cells == 0 && open.record.value.live.is_empty() => return Ok(None),
+            _ if found.kind.is_none() && self.is_removable(txn, &open, which, now_ms)? => true,
+            Evictable::KeysWithTtl if self.has_due_entries(txn, &open, now_ms)? => true,
+            Evictable::KeysWithTtl if found.deadline_ms.is_none() => return Ok(None),
+            _ => false,
+        };
+        let guards_removal = !open.record.is_present() && self.has_foreign_marks(txn, &open)?;
+        Ok(Some(EvictionCandidate { key, expires_ms: found.deadline_ms, is_hidden, guards_removal }))
+    }
+
+    fn has_due_entries(&self, txn: &Txn<'_>, open: &OpenKey, now_ms: u64) -> Result<bool, StoreError> {
+        let due_ms = self.ttls(txn, open)?.and_then(|ttls| ttls.due_ms());
+        Ok(due_ms.is_some_and(|ms| ms <= now_ms) || self.has_due_fields(txn, open, now_ms)?)
+    }
+
+    /// Returns whether a key has cancelled increments of another node.
+    fn has_foreign_marks(&self, txn: &Txn<'_>, open: &OpenKey) -> Result<bool, StoreError> {
+        for id in self.cell_ids(txn, open)? {
+            let cell = self.load_cell(txn, open, id)?;
+            let mut marks = cell.state.live.iter().flat_map(|(_, entry)| entry.content.seen());
+            if marks.any(|seen| seen.mark.upto > 0 && seen.run.actor.node != self.me.node) {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
+    /// Returns whether the whole key may be removed.
+    fn is_removable(&self, txn: &Txn<'_>, open: &OpenKey, which: Evictable, now_ms: u64) -> Result<bool, StoreError> {
+        if which == Evictable::AnyKey {
+            return Ok(true);
+        }
+        if let Some(ttls) = self.ttls(txn, open)?
+            && self.expired(txn, open, &ttls, END_OF_TIME_MS)? == Expired::All
+        {
+            return Ok(true);
+        }
+        // Notes, such as the consumer groups of a stream without entries, are data although they make no key.
+        let has_notes = || Ok(self.cell_ids(txn, open)?.iter().any(|id| id.kind == CellKind::Note));
+        Ok(!self.is_shown(txn, open, now_ms)? && !has_notes()?)
+    }
+
+    /// Removes a key, or of one that may not be evicted what has expired. Returns the events for the other replicas.
+    pub(crate) fn evict(
+        &mut self,
+        txn: &mut Txn<'_>,
+        key: &[u8],
+        which: Evictable,
+        moment: Moment,
+    ) -> Result<(Evicted, Vec<Change>), Failure> {
+        let mut open = self.open(txn, key)?;
+        let was_shown = self.read(txn, key, &Read::Summary, moment.wall_ms)?.kind.is_some();
+        let mut writing = Writing::new(Moment { sweep: Some(Sweep::AllHeard), ..moment });
+        let is_removable = self.is_removable(txn, &open, which, moment.wall_ms)?;
+        self.sums.note();
+        let outcome = match is_removable {
+            true => self.remove_key(txn, &mut open, &Put::Evicted, &mut writing).map_err(Failure::from),
+            false => self.write_key(txn, key, &Write::RemoveKey, &mut writing),
+        };
+        if is_removable && outcome.is_ok() && !writing.changes.is_empty() {
+            self.close(txn, open);
+        }
+        self.end_write(txn, outcome.as_ref().err());
+        let evicted = match () {
+            () if writing.changes.is_empty() => Evicted::Nothing,
+            () if is_removable && was_shown => Evicted::Key,
+            () => Evicted::Hidden,
+        };
+        outcome.map(|()| (evicted, writing.changes))
+    }
+
+    /// Replaces what a cell shows with the same under new dots. Each sibling keeps its time, its merge rule and its TTL.
+    pub(super) fn rewrite_cell(
+        &mut self,
+        txn: &mut Txn<'_>,
+        open: &mut OpenKey,
+        id: CellId,
+        writing: &mut Writing,
+    ) -> Result<(), StoreError> {
+        let mut cell = self.load_cell(txn, open, id.clone())?;
+        let mut shown = cell.state.clone();
+        hide_field(&mut shown, writing.now_ms());
+        if !reading::is_present(&shown.live) {
+            return Ok(());
+        }
+        if id.kind == CellKind::Member {
+            self.put(txn, open, cell, &Put::Member, writing);
+            return Ok(());
+        }
+        let (shown, now) = (&shown.live, writing.moment.at);
+        let replaced = cell.state.live.iter().filter(|(dot, entry)| !is_expiry_record(dot, entry));
+        let seen: Context = replaced.map(|(dot, _)| *dot).collect();
+        let counted_at = shown.iter().filter(|(dot, it)| number::is_increment(dot, it)).map(|(_, it)| it.at).max();
+        let field_ttls = Ttls::of_field(shown);
+        let mut expiring = Vec::new();
+        for sibling in reading::siblings(shown).iter().rev() {
+            let Some(entry) = shown.get(sibling.dot) else { continue };
+            let dot = self.mint();
+            let mut content = self.content(&cell, &seen, &Put::Value(&sibling.value), &[]);
+            if let Some(content @ Content::Value { .. }) = &mut content {
+                let rules = [Label::Blind, Label::Greatest, Label::Least];
+                rules.iter().filter(|it| it.is_on(sibling.dot, entry)).for_each(|it| it.attach(&dot, content));
+            }
+            let changed_at = counted_at.filter(|_| number::is_base(sibling.dot, entry));
+            writing.moment.at = sibling.at.max(changed_at.unwrap_or_default());
+            self.change_open(txn, open, &mut cell, content, seen.clone(), writing);
+            expiring.extend(field_ttls.as_ref().and_then(|it| it.sibling_ms(shown, sibling.dot)).map(|ms| (dot, ms)));
+        }
+        writing.moment.at = now;
+        self.store_cell(txn, open, cell);
+        for (dot, ms) in expiring {
+            self.set_ttl_of_values(txn, open, self.load_cell(txn, open, id.clone())?, (&[dot], ms), writing);
+        }
+        Ok(())
+    }
+}
