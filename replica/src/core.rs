@@ -10,10 +10,12 @@ mod eviction;
 mod in_flight;
 mod interface;
 mod jobs;
+mod live_holders;
 mod previous_owners;
 mod read_budget;
 mod receive;
 mod replicate;
+mod sole_writes;
 mod streams;
 mod transaction;
 mod verify;
@@ -57,6 +59,7 @@ pub use interface::{
 };
 pub use jobs::{Job, JobOutcome, JobResult};
 pub use read_budget::{ReadBudget, Reservation};
+pub use sole_writes::SoleWrites;
 pub use zones::ZoneLag;
 
 /// A partition is compared with its other replicas once in so many ticks.
@@ -113,6 +116,8 @@ pub struct Core {
     formers: PreviousOwners,
     logs_are_too_large: bool,
     lag: LagProbes,
+    /// The clocks that some other node must report before it is known to hold all that this one has acknowledged.
+    unshared: BTreeMap<PartitionId, (SoleWrites, Context)>,
     /// The sum over the partitions. Each tick recomputes it.
     usage: Usage,
     procedures: Arc<dyn Procedures>,
@@ -131,6 +136,7 @@ impl Core {
     ) -> Result<Self, StoreError> {
         let (mut partitions, orders): (Vec<_>, _) = ((0..PARTITIONS).map(|_| None).collect(), Budget::default());
         let mut formers = PreviousOwners::default();
+        let mut unshared = BTreeMap::new();
         for id in share {
             if let Some(kept) = store.get(&record::formers(id))? {
                 formers.load(id, &kept)?;
@@ -141,6 +147,7 @@ impl Core {
             partition.state_bytes = settings.state_bytes;
             partition.request_bytes = settings.request_bytes;
             partition.keep_orders_within(orders.clone());
+            unshared.insert(id, (SoleWrites::Unknown, partition.clock().clone()));
             partitions[usize::from(id.number())] = Some(Box::new(partition));
         }
         Ok(Self {
@@ -178,6 +185,7 @@ impl Core {
             formers,
             logs_are_too_large: false,
             lag: LagProbes::default(),
+            unshared,
             usage: Usage::default(),
             amnesia: false,
             procedures: Arc::new(NoProcedures),
@@ -299,6 +307,14 @@ impl Core {
     #[must_use]
     pub fn live_keys(&self) -> u64 {
         self.partitions.iter().flatten().map(|partition| partition.live_keys()).sum()
+    }
+
+    /// Returns the number of keys in the partitions that this core coordinates. Over all cores of a cluster whose nodes reach
+    /// each other, every key counts once.
+    #[must_use]
+    pub fn coordinated_keys(&self) -> u64 {
+        let is_own = |id| self.view.as_ref().is_some_and(|view| view.coordinator(id) == Some(self.me.node));
+        self.partitions.iter().flatten().filter(|slot| is_own(slot.id)).map(|slot| slot.live_keys()).sum()
     }
 
     /// Returns the size of the key and cell records in this core's partitions, or `None` until the scrub has read all

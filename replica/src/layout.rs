@@ -120,6 +120,21 @@ impl Replicas {
         self.owners() / 2 + 1
     }
 
+    /// Returns the smallest majority of the serving replicas of any layout; 0 if a layout has none.
+    pub(crate) fn least_serving_majority(&self) -> u8 {
+        self.quorums().map(Vec::len).min().filter(|owners| *owners > 0).map_or(0, |owners| owners as u8 / 2 + 1)
+    }
+
+    /// Returns the smallest majority of the target owners of any layout.
+    pub(crate) fn least_target_majority(&self) -> u8 {
+        self.by_layout.iter().map(|layout| layout.targets.len() as u8 / 2 + 1).min().unwrap_or(0)
+    }
+
+    /// Returns whether fewer replicas serve than a layout has target owners.
+    pub(crate) fn has_vacancy(&self) -> bool {
+        self.by_layout.iter().any(|layout| layout.quorum.len() < layout.targets.len())
+    }
+
     /// The number of copies per layout, including lost ones that are not rebuilt yet.
     pub(crate) fn owners_with_lost(&self) -> u8 {
         self.by_layout.iter().map(|layout| layout.quorum.len() + layout.lost).max().unwrap_or(0) as u8

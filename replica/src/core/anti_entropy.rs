@@ -20,6 +20,13 @@ const STREAM_MS: u64 = 600_000;
 /// The most logs that are truncated per tick while their total size is over the limit.
 const LOGS_PER_TICK: usize = 8;
 
+/// Returns whether this node bootstraps a partition, and no majority of its serving owners is reachable.
+fn bootstraps_without_majority(view: &View, partition: PartitionId) -> bool {
+    let replicas = view.replicas(partition);
+    let reachable = || replicas.serving.iter().copied().filter(|node| view.alive.contains(node)).collect::<Vec<_>>();
+    replicas.filling.contains(&view.me) && !replicas.reached(&reachable(), replicas.majority())
+}
+
 impl Core {
     /// One comparison of a partition with its other replicas.
     pub(super) fn compare(&mut self, step: &mut Step<'_>, number: u16) {
@@ -92,7 +99,8 @@ impl Core {
         let is_orphaned = replicas.serving.is_empty();
         // A copy is dropped only on fresh reports.
         let may_let_go = !owner && replicas.filling.is_empty();
-        let everybody = view.alive.iter().copied().filter(|_| is_orphaned);
+        let asks_all_members = is_orphaned || bootstraps_without_majority(&view, partition);
+        let everybody = view.alive.iter().copied().filter(|_| asks_all_members);
         // If copies were lost, this node bootstraps from all the other holders.
         let is_filled_by_all = replicas.filling.contains(&me) && replicas.owners_with_lost() > replicas.owners();
         let former = replicas.former.iter().copied().filter(|_| is_filled_by_all);
@@ -102,7 +110,7 @@ impl Core {
             let Some(slot) = self.partitions[usize::from(number)].as_mut() else { return };
             let peer = slot.peers.get(&node);
             let is_unsure = slot.is_behind || slot.was_away || slot.awaits_reports();
-            let wants_word = is_orphaned || may_let_go || is_filled_by_all || is_unsure;
+            let wants_word = asks_all_members || may_let_go || is_filled_by_all || is_unsure;
             let known = peer.is_some_and(|peer| {
                 let told = peer.told.as_ref().is_some_and(|(in_, told)| *in_ == placement && told == slot.clock());
                 // A node that is not a replica receives no further writes.
@@ -359,7 +367,13 @@ impl Core {
             let relies_on = |peer: &Peer| peer.counts_me && peer.serves_by(placement);
             slot.peers.get(node).is_some_and(|peer| relies_on(peer) && slot.clock().has_all_of(&peer.clock))
         };
-        if replicas.filling.contains(&me) && replicas.serving.is_empty() {
+        if bootstraps_without_majority(&view, partition)
+            && slot.inbound().is_none()
+            && slot.has_all_of_live_holders(&view)
+        {
+            let filled = Action::Filled(partition, view.placement);
+            self.release(step, Until::OnDisk(self.batch_of(partition)), filled);
+        } else if replicas.filling.contains(&me) && replicas.serving.is_empty() {
             // No node serves the partition: its targets have all announced that they may have lost it. A node starts
             // serving once it has everything that every member has reported. Each report must date from when its sender
             // saw no serving node, to which it could have handed data off since. A node that has set its records aside

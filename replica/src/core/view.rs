@@ -62,6 +62,9 @@ impl Core {
                 // it catches up first.
                 slot.is_behind = true;
             }
+            if let Some(slot) = self.partitions[usize::from(partition.number())].as_mut() {
+                slot.note_copies(&view, serves && !self.returning.contains(&partition), has_skipped);
+            }
             // The unreachable owners could form a majority, and take writes that this node misses.
             let silent = replicas.serving.iter().filter(|node| !view.alive.contains(node)).count();
             let hears_few = silent >= usize::from(replicas.majority()) || before.is_none();

@@ -35,7 +35,7 @@ pub(super) async fn health() -> &'static str {
     "ok\n"
 }
 
-/// Readiness: succeeds if the node has bootstrapped its partitions and reaches the owners that its requests need.
+/// Readiness: succeeds if the node reaches the owners that its default requests need.
 pub(super) async fn ready(State(app): State<App>) -> Response {
     let readiness = Readiness::of(&app.node);
     let is_ready = app.turns.have_begun() && readiness.is_ready;

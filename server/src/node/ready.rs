@@ -4,8 +4,9 @@
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use replica::{Locality, PartitionId};
+use replica::{Locality, PartitionId, Replicas};
 
+use crate::config::Setting;
 use crate::node::Node;
 
 /// How often a starting node checks for contact with its peers.
@@ -16,6 +17,7 @@ const DECISIONS_MS: u64 = 10_000;
 
 /// The conditions under which a node should be sent clients.
 pub(crate) struct Readiness {
+    /// Whether it can serve requests with its default settings, for every partition.
     pub(crate) is_ready: bool,
     /// The partitions that it is bootstrapping.
     pub(crate) filling: usize,
@@ -23,28 +25,40 @@ pub(crate) struct Readiness {
     pub(crate) without_majority: usize,
     /// Whether it reaches none of the other members.
     pub(crate) is_isolated: bool,
-    /// Whether its requests are local and every partition has a reachable owner, or with strict or conditional quorums a
-    /// majority in its zone. It then needs no other, unless it has met no member since its start: they may have moved.
+    /// Whether its requests are local, and it can serve them without the other zones.
     pub(crate) serves_its_zone: bool,
 }
 
 impl Readiness {
     pub(crate) fn of(node: &Node) -> Self {
         let view = node.view();
+        let locality = node.config.locality();
         let filling = PartitionId::all().filter(|it| view.replicas(*it).filling.contains(&node.id)).count();
-        let lacking = |locality| PartitionId::all().filter(|it| !view.has_majority(*it, locality)).count();
-        let needs_owners = node.config.strict_quorum.get() > 0 || node.config.conditional_quorum.get() > 0;
-        let in_zone = if needs_owners { lacking(node.config.locality()) } else { 0 };
-        let without_majority = lacking(Locality::Cluster).max(in_zone);
-        let serves_its_zone = node.config.locality() == Locality::Zone
-            && view.has_zones()
-            && in_zone == 0
-            && node.has_met_member.load(Ordering::Relaxed)
-            && !node.has_orphans.load(Ordering::Relaxed);
+        let without_majority = PartitionId::all().filter(|it| !view.has_majority(*it, Locality::Cluster)).count();
+        let is_served = |partition| {
+            let replicas = view.replicas_for(partition, locality);
+            replicas.serving.iter().filter(|it| view.alive.contains(it)).count() >= owners_needed(node, replicas)
+        };
         let is_isolated = view.alive.len() < 2 && view.members.current().nth(1).is_some();
-        let is_ready = filling == 0 && (without_majority == 0 || serves_its_zone);
+        // The other members may have moved, or this release may be unable to talk to them.
+        let was_always_isolated = is_isolated && !node.has_met_member.load(Ordering::Relaxed);
+        let is_ready = !was_always_isolated && !node.pause.is_stopped() && PartitionId::all().all(is_served);
+        let serves_its_zone = is_ready && locality == Locality::Zone && view.has_zones();
         Self { is_ready, filling, without_majority, is_isolated, serves_its_zone }
     }
+}
+
+/// Returns the number of reachable owners that requests with the node's default settings need.
+fn owners_needed(node: &Node, replicas: &Replicas) -> usize {
+    let config = &node.config;
+    let majority = usize::from(replicas.majority());
+    let strict = |quorum: &Setting| match quorum.get() as usize {
+        _ if config.strict_quorum.get() == 0 => 1,
+        0 => majority,
+        owners => owners.min(replicas.owners().into()).max(1),
+    };
+    let conditional = if config.conditional_quorum.get() > 0 { majority } else { 1 };
+    strict(&config.read_quorum).max(strict(&config.write_quorum)).max(conditional)
 }
 
 /// Delays clients until all members are heard from, or for `SILENCE_MS`. A new process has no contact yet, so its

@@ -323,7 +323,7 @@ fn who_follows_merges_takes_the_place_of_nobody_else() {
 
 /// Three nodes: one is cut off, both sides are written, and whoever follows the merges sees them.
 #[test]
-fn merges_are_followed_and_a_node_that_sees_no_majority_is_not_ready() {
+fn merges_are_followed_and_a_node_without_a_majority_is_ready_unless_its_quorums_need_one() {
     let data = tempfile::tempdir().unwrap();
     let serve = |name: &str, more: &[&str]| {
         let flags = [&["--name", name, "--http", "127.0.0.1:0"], more].concat();
@@ -354,7 +354,16 @@ fn merges_are_followed_and_a_node_that_sees_no_majority_is_not_ready() {
     assert_eq!(at_a.run("DOT.FAULT CUT a"), "OK");
     at_a.until("INFO Dotted", |info| info.contains("alive:a\r\n"));
     let ready = Http::of(&a).get("/ready");
-    assert_eq!((ready.status, &ready.json()["partitions_without_majority"]), (503, &json!(1024)));
+    assert_eq!((ready.status, &ready.json()["partitions_without_majority"]), (200, &json!(1024)));
+    for (settings, status) in [
+        ("conditional-quorum 1", 503),
+        ("conditional-quorum 0 strict-quorum 1", 503),
+        ("read-quorum 1 write-quorum 1", 200),
+        ("strict-quorum 0 read-quorum 0 write-quorum 0", 200),
+    ] {
+        assert_eq!(at_a.run(&format!("CONFIG SET {settings}")), "OK");
+        assert_eq!(Http::of(&a).get("/ready").status, status, "{settings}");
+    }
     assert_eq!(at_a.run("SET cart milk"), "OK");
     assert_eq!(at_b.run("SET cart bread"), "OK");
     assert_eq!(at_b.run("DOT.FAULT HEAL"), "OK");

@@ -103,6 +103,10 @@ impl Core {
             self.lag.weigh(&changes);
             self.send_to_other_zones(step, task.route(), &changes);
         }
+        let is_reachable = |node: &NodeId| self.view.as_ref().is_some_and(|view| view.alive.contains(node));
+        if !changes.is_empty() && !others.iter().any(is_reachable) {
+            self.note_sole_write(partition);
+        }
         // Previous owners that may still be serving get no delta, but a strict write waits for them.
         let is_alone = others.is_empty() && (!need.strict || self.formers_on(task.route()).is_empty());
         if changes.is_empty() || (need.greatest() == 1 && is_alone) {

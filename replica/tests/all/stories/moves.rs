@@ -662,3 +662,26 @@ fn who_is_yet_to_find_those_it_joins_holds_nothing() {
     pass_time(&mut machines, 40, &nothing_is_lost);
     assert!(machines[0].serves(node(2)) && !machines[1].contents().cells.is_empty());
 }
+
+/// One owner is dead. Another has handed its place to a fourth node, and the operator calls that off. Until the returning
+/// owner has bootstrapped, the only serving owners are the dead one and one more.
+#[test]
+fn a_returning_owner_bootstraps_from_the_live_holders_while_another_is_dead() {
+    let mut machines = cluster(&[1, 2, 3, 4], &[1, 2, 3], 3);
+    pass_time(&mut machines, 20, &nothing_is_lost);
+    machines[0].commit(&[LayoutChange::Leave(node(4))]);
+    pass_time(&mut machines, 40, &nothing_is_lost);
+    let second_is_dead = |it: &UnderWay<'_>| it.from == 1 || it.to == 1;
+    pass_time(&mut machines, 40, &second_is_dead);
+    machines[0].commit(&[LayoutChange::Leave(node(3)), bears(4)]);
+    pass_time(&mut machines, 60, &second_is_dead);
+    assert!(machines[0].serves(node(4)));
+    write(&mut machines, 0, "v", 2);
+    pass_time(&mut machines, 4, &second_is_dead);
+
+    machines[0].commit(&[LayoutChange::Leave(node(1)), bears(3)]);
+    machines[0].commit(&[LayoutChange::Leave(node(4)), bears(1)]);
+    pass_time(&mut machines, 100, &second_is_dead);
+    assert!(machines[0].serves(node(1)) && machines[0].serves(node(3)));
+    assert!(!machines[2].contents().cells.is_empty());
+}

@@ -70,6 +70,8 @@ enum Guard {
     AnswersAsWhatItIs,
     /// That another does not count a node among those before is a word only under the same layouts.
     VouchedUnderTheseLayouts,
+    /// A replica bootstraps from the live holders only if fewer nodes are silent than a write has copies.
+    FewerSilentThanCopies,
 }
 
 #[derive(Clone, Debug)]
@@ -86,6 +88,8 @@ struct Moves {
     writes: usize,
     /// Do nodes tell each other whom they count among those before?
     vouches: bool,
+    /// May a replica bootstrap without a quorum of the serving owners (`replica/src/core/live_holders.rs`)?
+    fills_from_live_holders: bool,
     without: &'static [Guard],
 }
 
@@ -119,6 +123,8 @@ struct Node {
     peers: [Peer; NODES],
     /// Those that were to serve, or did, and have not said under these layouts that they do not.
     before: Set,
+    /// The fewest copies that a write had when it was acknowledged, as far as this node knows.
+    fewest_copies: u32,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -219,6 +225,11 @@ impl Replicas {
         self.quorums.iter().flatten().map(|quorum| quorum.count_ones()).max().unwrap_or(0) / 2 + 1
     }
 
+    /// The smallest majority of any of these sets; 0 if one is empty.
+    fn least_majority(sets: &[Option<Set>]) -> u32 {
+        sets.iter().flatten().map(|set| set.count_ones()).min().filter(|size| *size > 0).map_or(0, |size| size / 2 + 1)
+    }
+
     /// Are so many in each quorum, or all there are?
     fn reached(&self, nodes: Set) -> bool {
         let needed = self.majority();
@@ -308,7 +319,16 @@ impl Moves {
         let lost = had_lost && self.has(Guard::ReturningIsFilled);
         let is_wanted = contains(replicas.targets, node) || self.has(Guard::FormerIsNoReserve);
         let others = replicas.serving.count_ones() > 1 || replicas.former != 0 || self.has(Guard::FormerIsNoReserve);
-        if lost && is_wanted && contains(replicas.serving, node) && others {
+        let is_returning = lost && is_wanted && contains(replicas.serving, node) && others;
+        if self.fills_from_live_holders {
+            let fewest = &mut world.nodes[node].fewest_copies;
+            *fewest = match () {
+                () if contains(replicas.serving, node) && !is_returning => Replicas::least_majority(&replicas.quorums),
+                () if has_skipped => 0,
+                () => (*fewest).min(Replicas::least_majority(&replicas.to_come)),
+            };
+        }
+        if is_returning {
             self.say(world, node);
         }
     }
@@ -368,7 +388,7 @@ impl Moves {
     fn forget_what_is_void(&self, world: &mut World, node: usize) {
         // That a word is fresh matters where nobody serves.
         let replicas = self.replicas_at(world, node);
-        let is_served = replicas.serving != 0;
+        let is_served = replicas.serving != 0 && !(self.fills_from_live_holders && contains(replicas.filling, node));
         let is_full = world.writes[..self.writes].iter().all(Option::is_some);
         let depends_on_it = |write: &Write| (write.by == node || self.vouches) && !write.is_acknowledged;
         let has_writes = !is_full || world.writes.iter().flatten().any(depends_on_it);
@@ -472,7 +492,21 @@ impl Moves {
                 false => caught_up != 0,
             }
         };
-        may_begin.then(|| self.say(world, node))
+        (may_begin || self.has_all_of_live_holders(world, node)).then(|| self.say(world, node))
+    }
+
+    /// `Partition::has_all_of_live_holders`. Any node whose report does not count may be silent.
+    fn has_all_of_live_holders(&self, world: &World, node: usize) -> bool {
+        let (replicas, Node { clock, peers, fewest_copies, .. }) = (self.replicas_at(world, node), world.nodes[node]);
+        let mut layouts = replicas.quorums.iter().flatten().zip(replicas.to_come.iter().flatten());
+        let has_vacancy = layouts.any(|(quorum, targets)| quorum.count_ones() < targets.count_ones());
+        let may_hold = |other: &usize| has_vacancy || replicas.contains(*other) || contains(replicas.former, *other);
+        let is_covered =
+            |peer: &Peer| peer.is_fresh && peer.counts_me && peer.in_these_layouts && covers(clock, peer.clock);
+        let silent = (0..self.nodes).filter(|other| *other != node && !is_covered(&peers[*other])).filter(may_hold);
+        let copies = fewest_copies.max(Replicas::least_majority(&replicas.quorums));
+        let allowed = copies + u32::from(!self.has(Guard::FewerSilentThanCopies));
+        self.fills_from_live_holders && (silent.count() as u32) < allowed
     }
 
     /// `Core::settle_ownership`, where it drops what it has.
@@ -588,6 +622,9 @@ impl Model for Moves {
         let mut replaced = [None; LAYOUTS];
         replaced[..self.committed].fill(Some(0));
         let mut nodes = [Node { picture, ..Node::default() }; NODES];
+        for owner in self.layouts[0].iter().filter(|_| self.fills_from_live_holders) {
+            nodes[*owner].fewest_copies = self.layouts[0].len() as u32 / 2 + 1;
+        }
         if let Some(away) = self.away {
             replaced[1] = Some(bit(0));
             for node in (0..self.nodes).filter(|node| *node != away) {

@@ -13,6 +13,7 @@ const BACK_AND_FORTH: Moves = Moves {
     operators: Set::MAX,
     writes: 1,
     vouches: false,
+    fills_from_live_holders: false,
     without: &[],
 };
 /// One replica goes on to a third node.
@@ -198,4 +199,26 @@ fn others_may_say_who_is_no_owner() {
 #[ignore = "long: explores every order of events"]
 fn but_not_one_who_has_not_heard_of_the_layouts() {
     assert_fails(Moves { vouches: true, without: &[Guard::VouchedUnderTheseLayouts], ..ONWARD }, KNOWN);
+}
+
+/// Two replicas move one at a time and back, so that a node returns while only one serves.
+const TWO_AND_BACK: Moves =
+    Moves { layouts: &[&[0, 1], &[0, 2], &[0, 1]], operators: 1, fills_from_live_holders: true, ..BACK_AND_FORTH };
+
+#[test]
+#[ignore = "long: explores every order of events"]
+fn a_replica_may_bootstrap_from_the_live_holders() {
+    for moves in [BACK_AND_FORTH, ONWARD, FEWER, MORE, TWO_AND_BACK] {
+        assert!(assert_holds(Moves { fills_from_live_holders: true, ..moves }) > 10_000);
+    }
+    assert_holds_for(14, Moves { fills_from_live_holders: true, ..ONE_OF_THREE });
+}
+
+#[test]
+#[ignore = "long: explores every order of events"]
+fn a_bootstrap_with_as_many_silent_nodes_as_copies_hides_writes() {
+    assert_fails(
+        Moves { fills_from_live_holders: true, without: &[Guard::FewerSilentThanCopies], ..BACK_AND_FORTH },
+        KNOWN,
+    );
 }

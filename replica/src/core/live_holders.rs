@@ -1,0 +1,39 @@
+//! Lets a replica finish its bootstrap although no majority of the serving owners is reachable.
+//!
+//! A write that a majority has acknowledged keeps that many copies through any move, though not always on serving nodes. So
+//! a replica has every such write once it has all that every reachable member holds, if fewer nodes are silent than the write
+//! has copies. (Model: `tests/tests/all/models/moves.rs`.)
+
+use crate::id::NodeId;
+use crate::layout::View;
+use crate::partition::Partition;
+
+impl Partition {
+    /// Updates [`Partition::fewest_copies`] for a new view. `has_skipped`: layouts came and went since the last one.
+    pub(super) fn note_copies(&mut self, view: &View, is_serving: bool, has_skipped: bool) {
+        let replicas = view.replicas(self.id);
+        self.fewest_copies = match () {
+            () if is_serving => replicas.least_serving_majority(),
+            () if has_skipped => 0,
+            () => self.fewest_copies.min(replicas.least_target_majority()),
+        };
+    }
+
+    /// Returns whether this bootstrapping replica has every write that a majority has acknowledged.
+    pub(super) fn has_all_of_live_holders(&self, view: &View) -> bool {
+        let replicas = view.replicas(self.id);
+        let others = || view.members.current().map(|(node, _)| node).filter(|node| **node != view.me);
+        // While too few serve, a node that has announced no copy may still hold one.
+        let may_hold =
+            |node: &NodeId| replicas.has_vacancy() || replicas.contains(*node) || replicas.former.contains(node);
+        let silent = others().filter(|node| !view.alive.contains(node) && may_hold(node)).count();
+        let lost = usize::from(replicas.owners_with_lost() - replicas.owners());
+        let copies = usize::from(self.fewest_copies.max(replicas.least_serving_majority()));
+        // A report from before this placement may predate a hand-off to a node that had reported earlier.
+        let is_covered = |node: &NodeId| {
+            let report = self.peers.get(node).filter(|_| self.knows_all_of(node));
+            report.is_some_and(|peer| peer.counts_me && peer.placement == view.placement_of(self.id))
+        };
+        silent + lost < copies && others().filter(|node| view.alive.contains(node)).all(is_covered)
+    }
+}
