@@ -51,6 +51,9 @@ pub(crate) enum Item {
     Key(Vec<u8>, Option<Dump>),
     /// The source of a function library.
     Library(Vec<u8>),
+    /// The replication stream after the snapshot starts in this database. A replica relays its primary's stream, and so
+    /// sends no `SELECT` of its own.
+    StreamDatabase(u32),
 }
 
 /// A snapshot that is being read.
@@ -84,9 +87,15 @@ impl<R: Read> Snapshot<R> {
                 0xfe => return Ok(Some(Item::Database(input.length()?))),
                 0xfd => deadline_ms = Some(u64::from(u32::from_le_bytes(input.array()?)) * 1_000),
                 0xfc => deadline_ms = Some(input.fixed()?),
-                // Table sizes, a field that describes the server, and a key's frequency and idle time.
+                0xfa => {
+                    let [name, value] = [input.string()?, input.string()?];
+                    let database = std::str::from_utf8(&value).ok().and_then(|number| number.parse().ok());
+                    if let Some(database) = database.filter(|_| name == b"repl-stream-db") {
+                        return Ok(Some(Item::StreamDatabase(database)));
+                    }
+                }
+                // Table sizes, and a key's frequency and idle time.
                 0xfb => input.skip_lengths(2)?,
-                0xfa => drop((input.string()?, input.string()?)),
                 0xf9 => drop(input.byte()?),
                 0xf8 => input.skip_lengths(1)?,
                 // Data that a module keeps beside the keys.

@@ -54,6 +54,8 @@ pub(super) struct Outcome {
     pub(super) skipped_existing: u64,
     pub(super) overwritten: u64,
     pub(super) losses: Losses,
+    /// The database in which the replication stream after a snapshot starts.
+    pub(super) stream_database: u32,
 }
 
 impl Outcome {
@@ -127,7 +129,7 @@ impl Selection<'_> {
 }
 
 /// Returns the databases of a server that have keys.
-fn databases(from: &mut Client) -> Result<Vec<u32>, Error> {
+pub(super) fn databases(from: &mut Client) -> Result<Vec<u32>, Error> {
     let keyspace = text(&from.call(&words([&b"INFO"[..], b"keyspace"]))?);
     Ok(keyspace.lines().filter_map(|line| line.strip_prefix("db")?.split_once(':')?.0.parse().ok()).collect())
 }

@@ -1,7 +1,9 @@
 //! `dotted import --follow`: acts as a replica of a running Redis. It copies the snapshot, and then follows the writes.
 
+mod compare;
 mod feed;
 mod mirror;
+mod verification;
 
 use std::io::{BufRead, BufReader, Read, Write as _};
 use std::sync::Arc;
@@ -10,10 +12,11 @@ use std::time::{Duration, Instant};
 
 use crate::error::Error;
 use crate::os::signals::Signals;
-use crate::tools::client::{Address, Client, Words, words};
-use crate::tools::copy::{Outcome, Selection, ToServer, copy_snapshot};
+use crate::tools::client::{Address, Client, Words, text, words};
+use crate::tools::copy::{Outcome, Selection, ToServer, copy_snapshot, shown};
 use crate::tools::follow::feed::{Feed, POLL};
 use crate::tools::follow::mirror::{Mirror, offset_in};
+use crate::tools::follow::verification::Verification;
 
 /// The time without a write after which the source counts as stopped, and the interval between reports.
 const QUIET: Duration = Duration::from_secs(2);
@@ -89,51 +92,85 @@ pub(super) fn follow(address: &Address, selection: Selection<'_>, to: &mut ToSer
         copy_snapshot((&address.to_string(), &mut stream), selection, to, &mut |database, key, is_copied| {
             keys.push((database, key, is_copied));
         })?;
+    mirror.current = mirror.outcome.stream_database;
     keys.into_iter().for_each(|(database, key, is_copied)| mirror.note(database, key, is_copied));
     stream.read_exact(&mut [0; MARK_BYTES][..if has_mark { MARK_BYTES } else { 0 }]).map_err(lost)?;
-    let (stops, mut written, mut reported, mut said) =
-        (interrupted()?, Instant::now(), Instant::now() - REPORT, String::new());
+    let stops = interrupted()?;
+    let mut written = Instant::now();
+    let mut reported = Instant::now() - REPORT;
+    let mut progress = Progress::default();
+    let mut verification = Verification::default();
     loop {
         // All that the source has written by now must be applied before the target counts as up to date.
         let is_last = stops.load(Ordering::Relaxed);
         let info =
             (is_last || reported.elapsed() >= REPORT).then(|| mirror.from.call(&words([&b"INFO"[..], b"replication"])));
-        let source = info.transpose()?.and_then(|info| offset_in(&info));
+        let info = info.transpose()?;
         std::thread::sleep(POLL);
         for _ in 0..ROUND_COMMANDS {
             if stream.buffer().is_empty() && feed.is_drained() {
                 break;
             }
             let command = command(&mut stream, &mut offset).map_err(lost)?;
+            // Redis announces each expiry as a removal, and may do so all the time.
+            let is_removal = command.first().is_some_and(|name| matches!(&name[..], b"DEL" | b"UNLINK" | b"HDEL"));
             if mirror.take(command, offset, to)? {
                 written = Instant::now();
+                if !is_removal {
+                    verification.restart();
+                }
             }
         }
         mirror.apply(to)?;
         feed.applied.store(offset, Ordering::Relaxed);
-        let Some(lag) = source.map(|source| source.saturating_sub(offset)) else { continue };
-        let state = match lag {
+        let Some(lag) = info.as_ref().and_then(offset_in).map(|source| source.saturating_sub(offset)) else { continue };
+        let is_orphan = info.is_some_and(|info| text(&info).contains("master_link_status:down"));
+        let is_idle = lag == 0 && written.elapsed() >= QUIET && !is_orphan;
+        if is_idle && verification.is_due() {
+            progress.show("the source is idle: comparing it with the target");
+            verification.advance(&mut mirror, to)?;
+            reported = Instant::now() - REPORT;
+            continue;
+        }
+        let is_exact = verification.differences().is_empty() && !to.has_refused() && mirror.outcome.losses.is_empty();
+        progress.show(&match lag {
+            _ if is_orphan => "the source is a replica that has lost its primary, and may miss writes".to_owned(),
             1.. => format!("lag: {lag} bytes"),
-            0 if written.elapsed() < QUIET => {
-                "lag: 0 bytes; stop the writers of the source before you switch".to_owned()
-            }
-            0 if to.has_refused() || !mirror.outcome.losses.is_empty() => {
-                "the source is idle, but not everything was copied exactly: press Ctrl-C for the list".to_owned()
+            0 if !is_idle => "lag: 0 bytes; stop the writers of the source before you switch".to_owned(),
+            0 if !is_exact => {
+                "the source is idle, but not everything was copied exactly: press Ctrl-C for the list".into()
             }
             0 => {
                 "safe to switch: the source is idle, and the target has all its writes; press Ctrl-C to end".to_owned()
             }
-        };
-        if state != said {
-            // Standard output may be closed.
-            let _ = writeln!(std::io::stdout(), "{state}");
-        }
-        (said, reported) = (state, Instant::now());
+        });
+        reported = Instant::now();
         if is_last {
+            let losses = &mut mirror.outcome.losses;
             if lag > 0 {
-                mirror.outcome.losses.add("writes not applied before the interrupt", format!("{lag} bytes"));
+                losses.add("writes not applied before the interrupt", format!("{lag} bytes"));
+            }
+            if is_orphan {
+                losses.add("writes that the source has missed, as it lost its primary", address.to_string());
+            }
+            for (_, key) in verification.differences() {
+                losses.add("keys that differ between the source and the target", shown(key));
             }
             return Ok(mirror.outcome);
+        }
+    }
+}
+
+/// The state that was printed last.
+#[derive(Default)]
+struct Progress(String);
+
+impl Progress {
+    fn show(&mut self, state: &str) {
+        if self.0 != state {
+            // Standard output may be closed.
+            let _ = writeln!(std::io::stdout(), "{state}");
+            state.clone_into(&mut self.0);
         }
     }
 }

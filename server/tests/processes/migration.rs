@@ -1,11 +1,11 @@
 //! Moving in from Redis and Valkey: their dumps, their RDB files, and `import --follow`.
 
 use std::io::{BufRead as _, BufReader};
-use std::process::{Command, Stdio};
+use std::process::{Child, Command, Output, Stdio};
 
 use redis_protocol::resp2::types::OwnedFrame;
 
-use crate::support::{Client, Redis, dotted, in_memory, refused, said};
+use crate::support::{Client, Process, Redis, dotted, in_memory, refused, said};
 
 const SERVERS: [&str; 2] = ["redis-server", "valkey-server"];
 
@@ -115,10 +115,7 @@ fn follow_applies_writes_during_and_after_the_copy_and_leaves_other_keys() {
         let mut source = redis.client();
         source.run_all("CONFIG SET repl-diskless-sync-delay 2 timeout 1; SET flushed 1");
         node.client().run_all("SET foreign mine; CONFIG SET timeout 1");
-        let mut import = Command::new(env!("CARGO_BIN_EXE_dotted"));
-        import.args(["import", "--follow", &redis.url(), "--node", &node.address]);
-        let mut import = import.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().expect("it starts");
-        let mut lines = BufReader::new(import.stdout.take().expect("it is piped")).lines().map_while(Result::ok);
+        let (import, mut lines) = follow(&redis, &node);
         write(&mut source, rng, 3_000);
         assert!(lines.any(|line| line.starts_with("safe to switch")));
         let mut source = redis.client();
@@ -130,7 +127,45 @@ fn follow_applies_writes_during_and_after_the_copy_and_leaves_other_keys() {
         source.run("CONFIG SET maxmemory 0");
         assert_same(&mut node.client(), &mut source);
         assert_eq!(node.client().run("GET foreign"), "mine");
-        said(&Command::new("kill").args(["-INT", &import.id().to_string()]).output().expect("kill runs"));
-        assert!(refused(&import.wait_with_output().expect("it ends")).contains("overwrites them): foreign"));
+        assert!(refused(&interrupt(import)).contains("overwrites them): foreign"));
     }
+}
+
+fn follow(source: &Redis, node: &Process) -> (Child, impl Iterator<Item = String> + use<>) {
+    let mut import = Command::new(env!("CARGO_BIN_EXE_dotted"));
+    import.args(["import", "--follow", &source.url(), "--node", &node.address]);
+    let mut import = import.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().expect("it starts");
+    let lines = BufReader::new(import.stdout.take().expect("it is piped")).lines().map_while(Result::ok);
+    (import, lines)
+}
+
+/// Interrupts an import, and returns its output.
+fn interrupt(import: Child) -> Output {
+    said(&Command::new("kill").args(["-INT", &import.id().to_string()]).output().expect("kill runs"));
+    import.wait_with_output().expect("it ends")
+}
+
+/// A replica passes on its primary's stream, which does not select the database again.
+#[test]
+#[ignore = "needs redis-server and valkey-server"]
+fn follow_of_a_replica_applies_writes_to_their_database_and_compares_before_the_switch() {
+    let data = [(); 2].map(|()| tempfile::tempdir().expect("a directory"));
+    let [primary, replica] = data.each_ref().map(|data| Redis::start("redis-server", data.path()));
+    let (mut writer, node) = (primary.client(), in_memory(&[]));
+    writer.run("CONFIG SET repl-diskless-sync-delay 0");
+    replica.client().call(&["CONFIG", "SET", "masterauth", "pass word", "repl-diskless-sync-delay", "0"]);
+    replica.client().run(&format!("REPLICAOF {}", primary.address.replace(':', " ")));
+    replica.client().until("INFO replication", |info| info.contains("master_link_status:up"));
+    assert_eq!(writer.run_all("SELECT 3; SET before 1; WAIT 1 0"), "OK; OK; 1");
+    let (import, mut lines) = follow(&replica, &node);
+    let mut target = node.client();
+    assert!(lines.any(|line| line.starts_with("safe to switch")));
+    writer.run("SET after 2");
+    target.run("SELECT 3");
+    target.until("MGET before after", |values| values == "1\n2");
+
+    target.run("SET before changed");
+    writer.run("SET last 3");
+    assert!(lines.any(|line| line.starts_with("the source is idle, but")));
+    assert!(refused(&interrupt(import)).contains("keys that differ between the source and the target"));
 }

@@ -59,6 +59,10 @@ impl ToServer {
         self.first_refused.is_some() || self.undecided.is_some()
     }
 
+    pub(in crate::tools) fn has_refused_key(&self, key: &[u8]) -> bool {
+        self.refused.contains(key)
+    }
+
     fn has_bucket(&mut self, prefix: &[u8]) -> Result<bool, Error> {
         let all = self.client.call(&words([&b"DOT.BUCKET"[..], b"LIST"]))?;
         Ok(items(&all).iter().any(|bucket| named(bucket, "prefix").map(bytes) == Some(prefix)))

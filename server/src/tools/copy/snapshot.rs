@@ -41,6 +41,7 @@ pub(in crate::tools) fn copy_snapshot(
                 database = u32::try_from(number).unwrap_or(u32::MAX);
                 is_wanted = selection.enter(database, to, &mut outcome.losses)?;
             }
+            Some(Item::StreamDatabase(number)) => outcome.stream_database = number,
             Some(Item::Library(code)) if selection.matching.is_none() => {
                 to.decide(words([&b"FUNCTION"[..], b"LOAD", b"REPLACE", &code]))?;
             }

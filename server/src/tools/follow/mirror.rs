@@ -11,11 +11,11 @@ use replica::ByteString;
 use crate::command::dispatch::keys_of;
 use crate::error::Error;
 use crate::keyspace::dump::Contents;
-use crate::keyspace::rdb;
 use crate::os::clock::wall_ms;
 use crate::request::arguments::Arguments;
-use crate::tools::client::{Client, Words, bytes, items, number, text, words};
-use crate::tools::copy::{Outcome, Selection, Sink, ToServer, put_dump, shown};
+use crate::tools::client::{Client, Words, bytes, items, text, words};
+use crate::tools::copy::{Outcome, Selection, Sink, ToServer, databases, put_dump, shown};
+use crate::tools::follow::compare::{differing, dump_in, reads_of};
 
 /// The size of a dump from which a key is large.
 const LARGE_BYTES: usize = 16 * 1024;
@@ -26,6 +26,9 @@ const PAGE_KEYS: usize = 64;
 /// The commands that change a part of one key, and not its TTL.
 const PARTIAL: &str = "APPEND SETRANGE SETBIT HSET HMSET HSETNX HDEL HINCRBY SADD SREM ZADD ZREM ZINCRBY ZPOPMIN ZPOPMAX \
     ZREMRANGEBYSCORE ZREMRANGEBYRANK ZREMRANGEBYLEX LPUSH RPUSH LPOP RPOP LREM LSET LTRIM LINSERT XADD XDEL XTRIM XACK XCLAIM XGROUP";
+
+/// Keys, each with the number of its database.
+pub(super) type Keys = BTreeSet<(u32, Vec<u8>)>;
 
 /// A large key that is not stale.
 struct Large {
@@ -65,7 +68,7 @@ pub(super) struct Mirror<'m> {
     /// The databases that are not copied.
     left_out: BTreeSet<u32>,
     /// The database of the stream's commands.
-    current: u32,
+    pub(super) current: u32,
     pub(super) outcome: Outcome,
 }
 
@@ -185,12 +188,55 @@ impl<'m> Mirror<'m> {
         to.send()
     }
 
+    /// Returns every key that should be equal on both sides: those of the source, and those that this import has written.
+    pub(super) fn followed_keys(&mut self) -> Result<Keys, Error> {
+        let own = self.databases.iter().flat_map(|(database, it)| it.own.iter().map(|key| (*database, key.clone())));
+        let mut keys: Keys = own.collect();
+        for database in databases(&mut self.from)? {
+            self.from.select(database)?;
+            let mut cursor = b"0".to_vec();
+            loop {
+                let page = self.from.call(&words([&b"SCAN"[..], &cursor, b"COUNT", b"1000"]))?;
+                let [next, found] = items(&page) else { return Err(self.from.refused(b"SCAN", "no page of keys")) };
+                let selected = items(found).iter().map(bytes).filter(|key| self.selection.matches(key));
+                keys.extend(selected.map(|key| (database, key.to_vec())));
+                cursor = bytes(next).to_vec();
+                if cursor == b"0" {
+                    break;
+                }
+            }
+        }
+        Ok(keys)
+    }
+
+    /// Returns those of these keys that differ between the source and the target. Losses that are known are left out.
+    pub(super) fn compare(&mut self, keys: &Keys, to: &mut ToServer) -> Result<Keys, Error> {
+        let mut different = Keys::new();
+        for database in keys.iter().map(|(database, _)| *database).collect::<BTreeSet<u32>>() {
+            if !self.selection.enter(database, to, &mut self.outcome.losses)? {
+                continue;
+            }
+            self.from.select(database)?;
+            let foreign = &self.databases.entry(database).or_default().foreign;
+            let is_followed = |key: &Vec<u8>| !foreign.contains(key) && !to.reserves(key) && !to.has_refused_key(key);
+            let of_database = keys.iter().filter(|(number, key)| *number == database && is_followed(key));
+            for page in of_database.map(|(_, key)| key.clone()).collect::<Vec<_>>().chunks(PAGE_KEYS) {
+                different.extend(differing(page, &mut self.from, to.client()?)?.into_iter().map(|key| (database, key)));
+            }
+        }
+        Ok(different)
+    }
+
+    /// Has these keys copied again.
+    pub(super) fn spoil(&mut self, keys: &Keys) {
+        keys.iter().for_each(|(database, key)| self.databases.entry(*database).or_default().spoil(key));
+    }
+
     /// Replaces keys of the target with their current values.
     fn copy(&mut self, database: u32, keys: &[Vec<u8>], to: &mut ToServer) -> Result<(), Error> {
         // This is no transaction, which a Redis that is out of memory refuses. A write in between makes its key stale again.
         let info = || words([&b"INFO"[..], b"replication"]);
-        let reads =
-            keys.iter().flat_map(|key| [words([&b"DUMP"[..], key]), words([&b"TIME"[..]]), words([&b"PTTL"[..], key])]);
+        let reads = keys.iter().flat_map(|key| reads_of(key));
         let read = self.from.ask(&[info()].into_iter().chain(reads).chain([info()]).collect::<Vec<_>>())?;
         let [before, values @ .., after] = &read[..] else { return Err(self.from.refused(b"INFO", "nothing")) };
         let copied = offset_in(before).zip(offset_in(after)).map(<[u64; 2]>::from);
@@ -203,7 +249,7 @@ impl<'m> Mirror<'m> {
         let found: Vec<_> = found.map(|(key, value)| (key, value, own.contains(key))).collect();
         let new: Vec<&[u8]> = found.iter().filter(|(.., is_own)| !is_own).map(|(key, ..)| &key[..]).collect();
         let mut are_free = to.begin(&new)?.into_iter();
-        for (key, [payload, time, ttl_ms], is_own) in found {
+        for (key, replies @ [payload, ..], is_own) in found {
             if !is_own {
                 let is_free = are_free.next() == Some(true);
                 self.note(database, key.clone(), is_free);
@@ -220,14 +266,10 @@ impl<'m> Mirror<'m> {
                 known.own.remove(key);
                 continue;
             }
-            let Ok(mut dump) = rdb::payload(bytes(payload), u64::MAX) else {
+            let Some(dump) = dump_in(replies) else {
                 self.outcome.losses.add("keys not copied, as Dotted cannot read their dumps", shown(key));
                 continue;
             };
-            let [seconds, micros] =
-                [0, 1].map(|at| items(time).get(at).and_then(|it| text(it).parse::<u64>().ok()).unwrap_or(0));
-            dump.deadline_ms =
-                u64::try_from(number(ttl_ms)).ok().map(|ttl_ms| seconds * 1_000 + micros / 1_000 + ttl_ms);
             put_dump(key, &dump, to, &mut self.outcome.losses)?;
             if bytes(payload).len() >= LARGE_BYTES && !matches!(dump.contents, Contents::ExpiringHash(_)) {
                 known.large.insert(key.clone(), Large { copied, expires_ms: dump.deadline_ms.unwrap_or(u64::MAX) });

@@ -1,0 +1,63 @@
+//! Decides whether the target equals an idle source.
+//!
+//! A comparison takes time, and a write during it makes a key seem to differ. So a key counts as different only if it still is
+//! once the stream has been applied again.
+
+use crate::error::Error;
+use crate::tools::copy::ToServer;
+use crate::tools::follow::mirror::{Keys, Mirror};
+use crate::tools::table::say;
+
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+enum Step {
+    #[default]
+    CompareAll,
+    Confirm,
+    Done,
+}
+
+/// The progress of a comparison.
+#[derive(Default)]
+pub(super) struct Verification {
+    step: Step,
+    differences: Keys,
+    /// Whether a comparison has ended. Clients may write to the target from then on, so differences are only reported.
+    has_ended: bool,
+}
+
+impl Verification {
+    /// Discards the result, after a write to the source.
+    pub(super) fn restart(&mut self) {
+        if self.step == Step::Confirm {
+            self.differences.clear();
+        }
+        self.step = Step::CompareAll;
+    }
+
+    pub(super) fn is_due(&self) -> bool {
+        self.step != Step::Done
+    }
+
+    /// Returns the keys that differed in the last comparison.
+    pub(super) fn differences(&self) -> &Keys {
+        &self.differences
+    }
+
+    /// Takes the next step. The caller must apply the stream after each.
+    pub(super) fn advance(&mut self, mirror: &mut Mirror<'_>, to: &mut ToServer) -> Result<(), Error> {
+        if self.step == Step::Confirm {
+            self.differences = mirror.compare(&self.differences, to)?;
+            self.step = Step::Done;
+            self.has_ended = true;
+            return Ok(());
+        }
+        let keys = mirror.followed_keys()?;
+        self.differences = mirror.compare(&keys, to)?;
+        self.step = Step::Confirm;
+        if !self.differences.is_empty() && !self.has_ended {
+            say(format_args!("{} keys differ: copying them again\n", self.differences.len()));
+            mirror.spoil(&self.differences);
+        }
+        Ok(())
+    }
+}
