@@ -4,6 +4,7 @@
 #   kubectl apply -f server/deploy/kubernetes.yaml
 #
 # Clients connect to dotted:6379. The peer port has no TLS here, so the network policy admits only the nodes to it.
+# Prometheus scrapes /metrics on the port "metrics", with the password as HTTP Basic credentials of the user default.
 apiVersion: v1
 kind: Service
 metadata:
@@ -42,7 +43,7 @@ spec:
   podSelector:
     matchLabels: {app: dotted}
   ingress:
-    - ports: [{port: 6379}]
+    - ports: [{port: 6379}, {port: 8001}]
     - ports: [{port: 16379}]
       from:
         - podSelector:
@@ -57,7 +58,8 @@ spec:
   serviceName: dotted-peers
   # After a full restart no pod is ready alone, so none may wait for another.
   podManagementPolicy: Parallel
-  minReadySeconds: 5
+  # A pod is ready before it has caught up, so an update leaves it this long before the next one stops.
+  minReadySeconds: 30
   selector:
     matchLabels: {app: dotted}
   template:
@@ -91,9 +93,18 @@ spec:
             - {name: DOTTED_ADVERTISE, valueFrom: {fieldRef: {fieldPath: status.podIP}}}
             - {name: DOTTED_REQUIREPASS, valueFrom: {secretKeyRef: {name: dotted, key: password}}}
             - {name: DOTTED_UNPROTECTED, value: "yes"}
+            - {name: DOTTED_HTTP, value: "0.0.0.0:8001"}
+            # These fit the resources below. Data beyond the cache is read from disk.
+            - {name: DOTTED_WORKERS, value: "1"}
+            - {name: DOTTED_CACHE_BYTES, value: 512mb}
+            - {name: DOTTED_MAXMEMORY_CLIENTS, value: 256mb}
+          resources:
+            requests: {cpu: "1", memory: 2Gi}
+            limits: {cpu: "2", memory: 2Gi}
           ports:
             - {name: redis, containerPort: 6379}
             - {name: peers, containerPort: 16379}
+            - {name: metrics, containerPort: 8001}
           volumeMounts:
             - {name: data, mountPath: /data}
           # Recovery of a large data directory can take minutes.

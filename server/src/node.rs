@@ -27,7 +27,7 @@ use replica::{
 use tokio::sync::mpsc::UnboundedSender;
 
 use crate::acl::Acl;
-use crate::acl::tokens::DeviceKeys;
+use crate::acl::tokens::Verifier;
 use crate::clients::Clients;
 use crate::clients::blocked::WaitingClients;
 use crate::clients::monitors::Monitors;
@@ -58,8 +58,10 @@ use crate::storage::compaction::LiveBytes;
 use crate::storage::disk::{self, Disk};
 use crate::storage::engine::EngineError;
 use crate::storage::identity::{self, DECISIONS, IDENTITY, Identity, MEMBERS};
+use crate::storage::losses::Losses;
 use crate::storage::node_file::{NodeFile, NodeMetadata};
 use crate::storage::scrub::Scrubs;
+use crate::telemetry::devices::DeviceStats;
 use crate::telemetry::latency::Latencies;
 use crate::telemetry::slow_log::SlowLog;
 use crate::telemetry::stats::Stats;
@@ -157,7 +159,8 @@ pub struct Node {
     pub(crate) has_met_member: AtomicBool,
     pub(crate) documents: Documents,
     pub(crate) rooms: Rooms,
-    pub(crate) device_keys: DeviceKeys,
+    pub(crate) tokens: Verifier,
+    pub(crate) devices: DeviceStats,
     pub(crate) zone_lags: zones::ZoneLags,
     pub(crate) cross_slot: CrossSlotUse,
     pub(crate) memory: Memory,
@@ -168,6 +171,7 @@ pub struct Node {
     pub(crate) live_bytes: LiveBytes,
     pub(crate) tasks: tasks::Tasks,
     pub(crate) node_file: Option<NodeFile>,
+    pub(crate) losses: Losses,
     pub(crate) _lock: Option<File>,
 }
 

@@ -5,5 +5,6 @@ pub mod disk;
 pub mod engine;
 pub(crate) mod generation;
 pub mod identity;
+pub(crate) mod losses;
 pub mod node_file;
 pub(crate) mod scrub;

@@ -9,6 +9,7 @@ mod explain;
 pub(crate) mod export;
 pub(super) mod faults;
 pub(super) mod layout;
+pub(super) mod loss;
 pub(crate) mod modes;
 mod slot_buckets;
 pub(super) mod status;

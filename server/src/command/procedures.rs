@@ -164,8 +164,19 @@ fn execute(
         Call::Ranged(command) => ranged(&Arguments::kept(command), keys, node),
         Call::ForgetAs(event, key, cells) => events::around_call(event, &key.0, keys, |keys| forget(key, cells, keys)),
         Call::Sample(count, policy) => within(None, keys, |keys| eviction::sample(*count, policy, keys, node)),
+        Call::Flush(database) => flush(*database, keys),
         Call::ConfirmBucket(prefix, bits) => confirm_bucket(&prefix.0, *bits, keys, node),
     }
+}
+
+fn flush(database: Option<Namespace>, keys: &mut Keys<'_, '_>) -> Result<Reply, Failure> {
+    for partition in PartitionId::all() {
+        if !keys.enter(partition)? {
+            return Err(Failure::NotOfOneKey);
+        }
+        keys.clear(database)?;
+    }
+    Ok(Reply::ok())
 }
 
 fn confirm_bucket(prefix: &[u8], bits: u8, keys: &Keys<'_, '_>, node: &Node) -> Result<Reply, Failure> {

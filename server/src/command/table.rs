@@ -8,7 +8,9 @@ use crate::command::data::{
     bits, copies, expiry, field_expiry, geo, hashes, hyperloglog, json, keys, lcs, lists, sets, sorted, sorting,
     streams, strings,
 };
-use crate::command::dot::{anti_entropy, buckets, causal, coverage, devices, export, faults, layout, status, with};
+use crate::command::dot::{
+    anti_entropy, buckets, causal, coverage, devices, export, faults, layout, loss, status, with,
+};
 use crate::command::spec::Command;
 use crate::command::spec::categories::{categories, categories_of_sub};
 use crate::command::{scripting, transactions};
@@ -52,6 +54,7 @@ pub(crate) fn all() -> impl Iterator<Item = &'static Command> {
         anti_entropy::COMMANDS,
         faults::COMMANDS,
         layout::COMMANDS,
+        loss::COMMANDS,
         transactions::COMMANDS,
         scripting::COMMANDS,
         scripting::functions::COMMANDS,

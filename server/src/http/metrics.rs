@@ -13,6 +13,8 @@ use replica::PartitionId;
 
 use crate::net::tls::certificates::RunsOut;
 use crate::node::Node;
+use crate::node::ready::Readiness;
+use crate::os::memory::memory;
 use crate::telemetry::latency::Shown;
 
 /// The replication lag between this node and a peer, in events.
@@ -76,7 +78,7 @@ pub fn render(node: &Node, keys: Option<i64>, lacks: &[Lack]) -> String {
     registry.register("errors", "Error replies sent to clients, by error code", errors);
     let mut gauge = |name: &str, help: &str, value: i64| registry.register(name, help, ConstGauge::new(value));
     if let Some(keys) = keys {
-        gauge("keys", "Distinct keys in the whole cluster", keys);
+        gauge("keys", "Distinct keys in the whole cluster; the same on every node, so do not sum it", keys);
     }
     gauge("clients", "Connected clients", node.clients.count() as i64);
     gauge("waiting_clients", "Clients blocked on a key", node.waiting_clients.count() as i64);
@@ -87,9 +89,8 @@ pub fn render(node: &Node, keys: Option<i64>, lacks: &[Lack]) -> String {
     gauge("standing_bytes", "Bytes held as a stand-in for unreachable owners", standing);
     let uptime = ConstGauge::new(node.started.elapsed().as_secs_f64());
     registry.register_with_unit("uptime", "Time since the node started", Unit::Seconds, uptime);
-    if let Some(bytes) = resident_bytes() {
-        registry.register_with_unit("resident", "Resident memory of the process", Unit::Bytes, ConstGauge::new(bytes));
-    }
+    let resident = ConstGauge::new(memory().0 as i64);
+    registry.register_with_unit("resident", "Resident memory of the process", Unit::Bytes, resident);
     let certificates = Family::<ShownTo, Gauge>::default();
     for RunsOut { shown_to, at, .. } in node.certificates.run_out() {
         let at = at.duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
@@ -130,15 +131,71 @@ pub fn render(node: &Node, keys: Option<i64>, lacks: &[Lack]) -> String {
     registry.register_collector(Box::new(took));
     let took = Shown::one("sync_duration", "Time to write a batch and sync it to disk", &node.disk.syncs);
     registry.register_collector(Box::new(took));
+    register_storage(&mut registry, node);
+    register_devices(&mut registry, node);
+    register_health(&mut registry, node);
     let mut text = String::new();
     // Writing into a string does not fail.
     let _ = encode(&mut text, &registry);
     text
 }
 
-/// Returns the resident set size, if `/proc` reports it.
-fn resident_bytes() -> Option<i64> {
-    let text = std::fs::read_to_string("/proc/self/status").ok()?;
-    let line = text.lines().find_map(|line| line.strip_prefix("VmRSS:"))?;
-    line.trim().strip_suffix(" kB")?.trim().parse::<i64>().ok().map(|kib| kib * 1024)
+fn gauge(registry: &mut Registry, name: &str, help: &str, value: u64) {
+    registry.register(name, help, ConstGauge::new(i64::try_from(value).unwrap_or(i64::MAX)));
+}
+
+fn register_storage(registry: &mut Registry, node: &Node) {
+    let (memory, log) = (&node.memory, node.disk.log_stats());
+    for (name, help, value) in [
+        ("stored_keys", "Keys that this node stores, as one of their replicas", memory.keys()),
+        (
+            "coordinated_keys",
+            "Stored keys that this node coordinates; sums to the cluster's",
+            memory.coordinated_keys(),
+        ),
+        ("memory_used_bytes", "Estimated memory of this node's keys, which maxmemory limits", memory.used_bytes()),
+        ("memory_limit_bytes", "The setting maxmemory; 0 for no limit", node.config.max_memory.get()),
+        ("disk_used_bytes", "Size of this node's records, which maxdisk limits", memory.stored_bytes()),
+        ("disk_limit_bytes", "The setting maxdisk; 0 for no limit", node.config.max_disk.get()),
+        ("wal_bytes", "Size of the write-ahead log", log.bytes),
+    ] {
+        gauge(registry, name, help, value);
+    }
+    if let Some(bytes) = node.options.free_bytes() {
+        gauge(registry, "disk_free_bytes", "Free space on the file system of the data directory", bytes);
+    }
+    if let Some(bytes) = node.disk.table_bytes() {
+        gauge(registry, "disk_table_bytes", "Size of the engine's tables, with space that awaits compaction", bytes);
+    }
+    for (name, help, value) in [
+        ("checkpoints", "Checkpoints written to the engine", log.checkpoints),
+        ("evicted_keys", "Keys that this node evicted at maxmemory or maxdisk", node.stats.evicted_keys()),
+        ("expired_keys", "Expired keys that this node removed", node.stats.ended_keys()),
+    ] {
+        registry.register(name, help, ConstCounter::new(value));
+    }
+    let took = ConstCounter::new(log.checkpoint_time.as_secs_f64());
+    registry.register_with_unit("checkpoint", "Time spent writing checkpoints", Unit::Seconds, took);
+}
+
+fn register_devices(registry: &mut Registry, node: &Node) {
+    let documents = node.rooms.with(|all| all.values().filter(|room| !room.members.is_empty()).count());
+    gauge(registry, "devices", "Devices connected to this node", node.devices.connected.load(Ordering::Relaxed));
+    gauge(registry, "open_documents", "Documents that this node's devices have open", documents as u64);
+    let refused = ConstCounter::new(node.devices.refused.load(Ordering::Relaxed));
+    registry.register("devices_refused", "Connections of devices that had no valid token", refused);
+}
+
+fn register_health(registry: &mut Registry, node: &Node) {
+    let readiness = Readiness::of(node);
+    let failing_tasks = node.tasks.all().values().filter(|task| task.error.is_some()).count();
+    for (name, help, value) in [
+        ("ready", "1 if this node can serve its default requests", readiness.is_ready.into()),
+        ("partitions_without_majority", "Partitions with too few reachable owners", readiness.without_majority),
+        ("unacknowledged_losses", "Losses of data that no peer has repaired", node.losses.all().len()),
+        ("damaged", "1 if this node has found damaged records since its start", node.disk.has_met_damage().into()),
+        ("failing_tasks", "Background tasks whose last round failed", failing_tasks),
+    ] {
+        gauge(registry, name, help, value as u64);
+    }
 }

@@ -1,7 +1,7 @@
 //! File operations that several parts share: reading text that people edit, and creating private files durably.
 
 use std::fs::{DirBuilder, File, Permissions};
-use std::io::{self, ErrorKind, Read as _};
+use std::io::{self, ErrorKind, Read as _, Write as _};
 use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _, PermissionsExt as _};
 use std::path::Path;
 
@@ -48,6 +48,23 @@ pub(crate) fn create_private(path: &Path) -> io::Result<File> {
 /// Renames a file, and syncs the directory so that the new name survives a power loss.
 pub(crate) fn rename_durably(from: &Path, to: &Path) -> io::Result<()> {
     std::fs::rename(from, to).and_then(|()| sync_parent(to))
+}
+
+/// Replaces a file as a whole, and waits until it is on disk.
+pub(crate) fn replace_durably(path: &Path, bytes: &[u8]) -> io::Result<()> {
+    let draft = path.with_added_extension("new");
+    let mut file = File::create(&draft)?;
+    file.write_all(bytes)?;
+    file.sync_all()?;
+    rename_durably(&draft, path)
+}
+
+/// Removes a file if it exists, and waits until that is on disk.
+pub(crate) fn remove_durably(path: &Path) -> io::Result<()> {
+    match std::fs::remove_file(path) {
+        Err(why) if why.kind() == ErrorKind::NotFound => Ok(()),
+        removed => removed.and_then(|()| sync_parent(path)),
+    }
 }
 
 /// Creates a directory and its missing parents for their owner alone, durably. An empty directory that exists is made

@@ -53,6 +53,8 @@ pub enum Call {
     Sample(u32, String),
     /// Returns whether the coordinator knows this state of a one-slot bucket. Fails if the bucket is closed and has a key.
     ConfirmBucket(ByteString, u8),
+    /// Removes the keys of a database, or of all, from every partition of a single node.
+    Flush(Option<Namespace>),
 }
 
 /// The first bytes of the two envelopes around an encoded call. No [`Call`] starts with them.

@@ -12,8 +12,10 @@ use tokio::net::TcpStream;
 use tokio::sync::Semaphore;
 use tokio::sync::mpsc::UnboundedReceiver;
 use tokio::time::timeout;
+use tokio_rustls::TlsAcceptor;
 
 use crate::error::Error;
+use crate::net::tls::Duplex;
 use crate::node::Node;
 use crate::node::drain::{Drain, Stage};
 use crate::node::mailbox::ToWorker;
@@ -122,18 +124,25 @@ async fn accept_until_drained(door: Door, node: Arc<Node>) {
 }
 
 /// Sends an error to a refused client, best effort, and closes the connection.
-async fn turn_away(mut stream: TcpStream, why: &[u8], lingering: Arc<Semaphore>) {
+async fn turn_away(stream: TcpStream, tls: Option<TlsAcceptor>, why: &[u8], lingering: Arc<Semaphore>) {
     let Ok(_one_of_few) = lingering.try_acquire() else {
         let _ = stream.into_std().and_then(|mut stream| stream.write(why));
         return;
     };
     let said = async {
-        stream.write_all(why).await?;
-        stream.shutdown().await?;
-        while stream.read(&mut [0; 1024]).await? > 0 {}
-        Ok::<_, std::io::Error>(())
+        match tls {
+            Some(tls) => say_last(tls.accept(stream).await?, why).await,
+            None => say_last(stream, why).await,
+        }
     };
     let _ = timeout(LINGER_TIME, said).await;
+}
+
+async fn say_last(mut stream: impl Duplex, why: &[u8]) -> std::io::Result<()> {
+    stream.write_all(why).await?;
+    stream.shutdown().await?;
+    while stream.read(&mut [0; 1024]).await? > 0 {}
+    Ok(())
 }
 
 /// Assigns connections to the workers round-robin.
@@ -147,22 +156,22 @@ async fn accept(door: &Door, node: Arc<Node>) {
         }
         seat
     };
-    let refuse = |stream, why| {
-        tokio::task::spawn_local(turn_away(stream, why, Arc::clone(&lingering)));
+    let refuse = |stream, tls, why| {
+        tokio::task::spawn_local(turn_away(stream, tls, why, Arc::clone(&lingering)));
         Ok(None)
     };
     for worker in (0..node.workers()).cycle() {
         // A stream is converted so that it can move to the runtime of the worker that serves it.
         let accepted = match door {
             Door::Tcp(listener, by_tls) => listener.accept().await.and_then(|(stream, from)| {
+                let tls = by_tls.then(|| node.certificates.for_clients()).flatten();
                 if node.is_closed_to(from.ip()) {
                     tracing::warn!(
                         "a client at {from} was refused: no password is set, and --unprotected was not given"
                     );
-                    return refuse(stream, DENIED);
+                    return refuse(stream, tls, DENIED);
                 }
-                let Some(seat) = seat(&from) else { return refuse(stream, FULL) };
-                let tls = by_tls.then(|| node.certificates.for_clients()).flatten();
+                let Some(seat) = seat(&from) else { return refuse(stream, tls, FULL) };
                 Ok(Some(ToWorker::Accept(stream.into_std()?, tls, seat)))
             }),
             Door::Unix(listener) => listener.accept().await.and_then(|(stream, _)| {

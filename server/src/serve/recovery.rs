@@ -20,6 +20,7 @@ use crate::storage::disk::Disk;
 use crate::storage::engine::logged::Logged;
 use crate::storage::engine::{self, EVERYTHING, Engine, EngineError, EngineKind, Loss, Mended, Sync, Wanted};
 use crate::storage::identity::{self, DECISIONS, IDENTITY, Identity, MEMBERS};
+use crate::storage::losses::Losses;
 use crate::storage::node_file::{NodeFile, NodeMetadata};
 
 /// The maximum number of damaged keys named in the log.
@@ -41,7 +42,7 @@ pub(crate) struct Opened {
 
 /// Opens the records of a data directory, and saves the new incarnation before anything else. An in-memory node gets
 /// empty records and a new id.
-pub(crate) fn open(options: &ServeOptions) -> Result<Opened, Error> {
+pub(crate) fn open(options: &ServeOptions, losses: &Losses) -> Result<Opened, Error> {
     if options.is_in_memory() {
         let records = engine::open(EngineKind::Memory, &options.data)?;
         let (identity, decisions) = (Identity::fresh().next(), Decisions::default());
@@ -82,7 +83,7 @@ pub(crate) fn open(options: &ServeOptions) -> Result<Opened, Error> {
     match (opened, plate, unreadable) {
         (Ok((records, own)), plate, _) => begin(options, records, own, plate.as_ref()),
         (Err(Error::DamagedData { path, why }), Some(plate), _) if options.when_damaged != WhenDamaged::Refuse => {
-            recover(options, &path, &why, plate)
+            recover(options, (&path, &why), plate, losses)
         }
         (Err(Error::DamagedData { path, why }), None, Some(name)) => Err(Error::Records {
             path,
@@ -152,7 +153,12 @@ fn begin(
     Ok(Opened { identity, members, decisions, records, log, node_file: Some(node_file), is_refilled })
 }
 
-fn recover(options: &ServeOptions, path: &Path, why: &str, plate: NodeMetadata) -> Result<Opened, Error> {
+fn recover(
+    options: &ServeOptions,
+    (path, why): (&Path, &str),
+    plate: NodeMetadata,
+    losses: &Losses,
+) -> Result<Opened, Error> {
     tracing::warn!("the data in {} is damaged: {why}", path.display());
     let damaged = plate.identity.incarnation;
     let identity = plate.identity.next();
@@ -169,10 +175,22 @@ fn recover(options: &ServeOptions, path: &Path, why: &str, plate: NodeMetadata) 
     }
     let members = plate.members.map(|members| without(members, identity, &kept));
     let wanted = |key: &[u8]| key == DECISIONS || partition_of(key).is_some_and(|partition| kept.contains(partition));
-    let complete = |records: &Arc<dyn Engine>, loss: &mut Loss| complete(records, identity, members.as_ref(), loss);
     let ending = format!(".damaged-{}", damaged.0);
-    let wanted: Option<&Wanted<'_>> = if is_any_kept { Some(&wanted) } else { None };
     let is_refilled = PartitionId::all().any(|partition| !kept.contains(partition));
+    // The loss is recorded before the repaired records take the place of the damaged ones, which hides it from later starts.
+    let complete = |records: &Arc<dyn Engine>, loss: &mut Loss| {
+        complete(records, identity, members.as_ref(), loss)?;
+        if is_any_kept && !loss.is_nothing() {
+            losses.add(&format!("the disk was damaged (see the folder that ends in {ending}); lost: {loss}"))?;
+        }
+        if is_refilled && losses.has_sole_writes() {
+            losses.add(&format!(
+                "the disk was damaged while it held writes that no other node had; they remain only in the folder that ends in {ending}"
+            ))?;
+        }
+        Ok(())
+    };
+    let wanted: Option<&Wanted<'_>> = if is_any_kept { Some(&wanted) } else { None };
     let mended =
         engine::mend(options.engine, &options.data, &ending, wanted, &complete, is_refilled).map_err(|error| {
             match error {

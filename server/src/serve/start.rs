@@ -16,7 +16,7 @@ use tokio::task::LocalSet;
 use uuid::Uuid;
 
 use crate::acl::Acl;
-use crate::acl::tokens::DeviceKeys;
+use crate::acl::tokens::Verifier;
 use crate::clients::Clients;
 use crate::clients::blocked::WaitingClients;
 use crate::clients::monitors::Monitors;
@@ -59,14 +59,19 @@ use crate::serve::tasks;
 use crate::storage::compaction::LiveBytes;
 use crate::storage::disk::{self, Disk, Durability};
 use crate::storage::identity::{self, Identity};
+use crate::storage::losses::Losses;
 use crate::storage::node_file::NodeFile;
 use crate::storage::scrub::Scrubs;
+use crate::telemetry::devices::DeviceStats;
 use crate::telemetry::latency::Latencies;
 use crate::telemetry::slow_log::SlowLog;
 use crate::telemetry::stats::Stats;
 
 /// A node warns at start-up if its disk has less free space.
 const LITTLE_ROOM_BYTES: u64 = 512 * 1024 * 1024;
+/// The stack of each thread that executes commands. In a build without optimization, the most deeply nested JSON of a script
+/// overflows the default.
+const STACK_BYTES: usize = 16 * 1024 * 1024;
 
 impl Acl {
     /// Creates the users from the flags: `default`, with `--requirepass` if given, and those in `--aclfile`.
@@ -98,7 +103,7 @@ impl Node {
         let name = options.name.as_deref().map(check_label).transpose();
         let name = name.map_err(|why| Error::Setting("--name".to_owned(), why))?;
         let acl = Acl::new(&options)?;
-        let device_keys = DeviceKeys::new(options.sync.sync_keys.as_deref())?;
+        let tokens = Verifier::new(&options.sync)?;
         let lock = if options.is_in_memory() { None } else { Some(identity::lock(&options.data)?) };
         let (clients, peers) = listen(&options)?;
         let pages = options.http.map(bind).transpose()?;
@@ -121,7 +126,9 @@ impl Node {
 
         let workers = usize::from(options.workers.unwrap_or_else(default_workers));
         let (inboxes, outlets): (Vec<_>, Vec<_>) = (0..workers).map(|_| unbounded_channel()).unzip();
-        let Opened { identity, members, decisions, disk, has_keys, node_file, is_refilled } = open(&options, &inboxes)?;
+        let losses = Losses::open((!options.is_in_memory()).then_some(&options.data), workers);
+        let Opened { identity, members, decisions, disk, has_keys, node_file, is_refilled } =
+            open(&options, &inboxes, &losses)?;
         let tls_address = secret.as_ref().map(address).transpose()?;
         doors.extend(
             options.has_plain_port().then_some((clients, false)).into_iter().chain(secret.map(|it| (it, true))),
@@ -240,7 +247,8 @@ impl Node {
             has_met_member: AtomicBool::new(false),
             documents: Documents::default(),
             rooms: Rooms::default(),
-            device_keys,
+            tokens,
+            devices: DeviceStats::default(),
             zone_lags: ZoneLags::default(),
             cross_slot: CrossSlotUse::default(),
             memory: Memory::new(workers),
@@ -252,8 +260,10 @@ impl Node {
             inboxes,
             options,
             node_file,
+            losses,
             _lock: lock,
         });
+        node.losses.all().iter().for_each(|loss| tracing::warn!("a loss of data is not acknowledged yet: {loss}"));
         node.fit_use_table();
         node.config.ignore(node.options.ignored.iter().cloned());
         node.with_cluster(|cluster, _, out| cluster.start(out));
@@ -297,9 +307,9 @@ struct Opened {
 }
 
 /// Opens the disk, or its in-memory substitute, with the new incarnation saved.
-fn open(options: &ServeOptions, inboxes: &[UnboundedSender<ToWorker>]) -> Result<Opened, Error> {
+fn open(options: &ServeOptions, inboxes: &[UnboundedSender<ToWorker>], losses: &Losses) -> Result<Opened, Error> {
     let recovery::Opened { identity, members, decisions, records, log, node_file, is_refilled } =
-        recovery::open(options)?;
+        recovery::open(options, losses)?;
     // Needed only when joining.
     let has_keys = options.join.is_some()
         && disk::has_keys(records.as_ref()).map_err(|why| Error::of_records(&options.data, why))?;
@@ -322,10 +332,10 @@ fn start_threads(node: &Arc<Node>, outlets: Vec<UnboundedReceiver<ToWorker>>, ne
     let shards = Shards::new(workers);
     for (index, outlet) in outlets.into_iter().enumerate() {
         let (node, shards, started, network) = (Arc::clone(node), shards.clone(), started.clone(), network.take());
-        let thread = std::thread::Builder::new().name(format!("worker-{index}"));
+        let thread = std::thread::Builder::new().name(format!("worker-{index}")).stack_size(STACK_BYTES);
         let body = move || {
             let _abort_on_panic = worker::AbortOnPanic;
-            let runtime = match Builder::new_current_thread().enable_all().build() {
+            let runtime = match Builder::new_current_thread().enable_all().thread_stack_size(STACK_BYTES).build() {
                 Ok(runtime) => runtime,
                 Err(why) => return drop(started.send(Err(Error::Thread(why)))),
             };

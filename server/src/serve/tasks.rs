@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use replica::{HEARTBEAT_MS, Members, PartitionId, Presence, Settings};
+use replica::{HEARTBEAT_MS, PartitionId, Presence, Settings};
 use tokio::runtime::Builder;
 use tokio::time::{Instant, Interval, MissedTickBehavior, interval, sleep, sleep_until};
 
@@ -66,7 +66,7 @@ async fn repeat(mut task: Box<dyn Task>, node: Arc<Node>) {
 pub(super) fn start_on_worker(node: &Arc<Node>) {
     let mut tasks: Vec<Box<dyn Task>> = vec![
         Box::new(Heartbeat(every(Duration::from_millis(HEARTBEAT_MS)))),
-        Box::new(Announce { next: Instant::now(), layout_deadline: None }),
+        Box::new(Announce { next: Instant::now() }),
         Box::new(Eviction),
         Box::new(Devices(every(Duration::from_secs(1)))),
     ];
@@ -83,6 +83,9 @@ pub(super) fn start_threads(node: &Arc<Node>, is_refilled: bool) -> Result<(), E
     if !node.options.is_in_memory() {
         SaveNodeFile::save(node);
         tasks.push(Box::new(SaveNodeFile { logged: is_refilled.then(Instant::now) }));
+    }
+    if node.options.sync.sync_keys.is_some() {
+        tasks.push(Box::new(FetchKeys::default()));
     }
     if node.disk.table_bytes().is_some() {
         tasks.push(Box::new(Compaction(Policy::default())));
@@ -133,13 +136,9 @@ impl Task for Heartbeat {
 struct Announce {
     /// The earliest time for the next batch.
     next: Instant,
-    /// The end of the wait for the cluster's first layout.
-    layout_deadline: Option<Instant>,
 }
 
 impl Announce {
-    /// The longest wait for that layout. A node of the first release commits none.
-    const LAYOUT_TIME: Duration = Duration::from_secs(3);
     /// Changes are collected for at least this long.
     const GATHER_TIME: Duration = Duration::from_millis(20);
     /// The shortest time between two batches.
@@ -155,21 +154,13 @@ impl Task for Announce {
     async fn wait(&mut self, node: &Node) {
         node.holdings.has_changed.notified().await;
         sleep_until(self.next.max(Instant::now() + Self::GATHER_TIME)).await;
-        // Until the first layout is committed, owners follow from hashing. A partition that moved by that may have to move
-        // back, which it cannot while one of its owners is dead.
-        let is_layout_due = |members: &Members| {
-            members.layouts.iter().len() == 0 && members.current().count() > usize::from(members.replicas)
-        };
-        while is_layout_due(&node.view().members)
-            && Instant::now() < *self.layout_deadline.get_or_insert_with(|| Instant::now() + Self::LAYOUT_TIME)
-        {
-            sleep(Self::GATHER_TIME).await;
-        }
     }
 
     async fn run(&mut self, node: &Arc<Node>) -> Result<(), String> {
         self.next = Instant::now() + Self::PACE;
         let changed = node.holdings.take();
+        let filled = changed.iter().filter(|(_, (presence, _))| *presence == Presence::In);
+        let recorded = record_lost_partitions(filled.map(|(partition, _)| *partition), node);
         node.with_cluster(|cluster, now, out| {
             let current = cluster.view().placement;
             let counts = |by: &Option<u64>| by.is_none_or(|placement| placement == current);
@@ -179,8 +170,22 @@ impl Task for Announce {
                 cluster.set_filled(&partitions, to, now, out);
             }
         });
-        Ok(())
+        recorded.map_err(|why| why.to_string())
     }
+}
+
+/// Records a loss if this node begins to serve partitions whose last complete copy was on a node that it has replaced.
+fn record_lost_partitions(filled: impl Iterator<Item = PartitionId>, node: &Node) -> std::io::Result<()> {
+    let view = node.view();
+    let replaced = view.members.nodes.get(&node.id).into_iter().flat_map(|own| &own.replaces);
+    let unserved: Vec<PartitionId> = filled.filter(|it| view.replicas(*it).serving.is_empty()).collect();
+    for member in replaced.filter_map(|id| view.members.nodes.get(id)) {
+        if unserved.iter().any(|partition| member.filled.contains(*partition)) {
+            node.losses
+                .add(&format!("the replaced node {} had the only complete copy of some partitions", member.name))?;
+        }
+    }
+    Ok(())
 }
 
 /// Evicts keys while the node is over `maxmemory` or `maxdisk`.
@@ -248,6 +253,48 @@ impl Task for Certificates {
             node.certificates.run_out().iter().filter_map(warning).for_each(|warning| tracing::warn!("{warning}"));
         }
         node.certificates.error().map_or(Ok(()), Err)
+    }
+}
+
+/// Fetches the keys that verify tokens, if they come from a URL.
+#[derive(Default)]
+struct FetchKeys {
+    fetched: Option<Instant>,
+    error: Option<String>,
+}
+
+impl FetchKeys {
+    /// The longest time for which a removed key is still accepted, while the provider responds.
+    const REFRESH_TIME: Duration = Duration::from_secs(60);
+    /// The shortest time between two fetches. Anyone can cause one, with a token of an unknown key.
+    const PAUSE: Duration = Duration::from_secs(3);
+}
+
+#[async_trait]
+impl Task for FetchKeys {
+    fn name(&self) -> &'static str {
+        "sync-keys"
+    }
+
+    async fn wait(&mut self, node: &Node) {
+        tokio::select! {
+            () = node.tokens.keys.is_stale.notified() => {}
+            () = sleep(Self::REFRESH_TIME), if node.tokens.keys.has_url() => {}
+        }
+        if let Some(fetched) = self.fetched {
+            sleep_until(fetched + Self::PAUSE).await;
+        }
+    }
+
+    async fn run(&mut self, node: &Arc<Node>) -> Result<(), String> {
+        self.fetched = Some(Instant::now());
+        let outcome = node.tokens.keys.refresh();
+        let error = outcome.clone().err();
+        if let Some(why) = error.as_ref().filter(|_| error != self.error) {
+            tracing::error!("{why}");
+        }
+        self.error = error;
+        outcome
     }
 }
 
@@ -358,6 +405,6 @@ impl Task for SaveNodeFile {
         if self.logged.is_some_and(|at| at.elapsed() >= Self::LOG_TIME) {
             self.logged = recovery::log_progress(node).then(Instant::now);
         }
-        Ok(())
+        node.losses.save_sole_writes().map_err(|why| why.to_string())
     }
 }

@@ -22,7 +22,7 @@ use crate::error::Error;
 use crate::storage::disk::checkpointer::Checkpointer;
 use crate::storage::disk::writer::Writer;
 use crate::storage::engine::log::format::Frame;
-use crate::storage::engine::logged::Logged;
+use crate::storage::engine::logged::{LogStats, Logged};
 use crate::storage::engine::{Engine, EngineError, Pace};
 use crate::storage::generation::Generation;
 use crate::telemetry::latency::Histogram;
@@ -89,6 +89,8 @@ pub struct Disk {
     jobs: Sender<Job>,
     /// How often the workers were asked to freeze their generations; `None` if batches are written through.
     checkpoint_requests: Option<Arc<AtomicU64>>,
+    /// The records with their write-ahead log, if they have one.
+    log: Option<Arc<Logged>>,
     /// The latency of synced batches and of separate syncs.
     pub syncs: Arc<Histogram>,
 }
@@ -121,12 +123,12 @@ impl Disk {
     ) -> Result<Self, Error> {
         let ((jobs, queue), checkpoint_requests) = (channel(), log.is_some().then(Arc::<AtomicU64>::default));
         let checkpointer =
-            log.zip(checkpoint_requests.clone()).map(|(log, it)| Checkpointer::start(log, it)).transpose();
+            log.clone().zip(checkpoint_requests.clone()).map(|(log, it)| Checkpointer::start(log, it)).transpose();
         let writer = Writer::new(Arc::clone(&records), checkpointer.map_err(Error::Thread)?, durability, on_progress);
         let syncs = Arc::clone(&writer.syncs);
         let spawned = std::thread::Builder::new().name("disk".to_owned()).spawn(move || writer.run(&queue));
         spawned.map_err(Error::Thread)?;
-        Ok(Self { records, jobs, checkpoint_requests, syncs })
+        Ok(Self { records, jobs, checkpoint_requests, log, syncs })
     }
 
     /// Writes one record of the node's own, without waiting.
@@ -154,6 +156,11 @@ impl Disk {
     /// See [`Engine::table_bytes`].
     pub(crate) fn table_bytes(&self) -> Option<u64> {
         self.records.table_bytes()
+    }
+
+    /// Returns the size of the write-ahead log, and the totals of the checkpoints.
+    pub(crate) fn log_stats(&self) -> LogStats {
+        self.log.as_ref().map(|log| log.stats()).unwrap_or_default()
     }
 
     /// See [`Engine::compact`].

@@ -6,8 +6,7 @@
 //! ```
 //! The incarnation is synced before its first event. The member list may be a second old.
 
-use std::fs::File;
-use std::io::{self, Write as _};
+use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, PoisonError};
 
@@ -15,6 +14,7 @@ use replica::{Incarnation, Members};
 use serde::{Deserialize, Serialize};
 
 use crate::error::Error;
+use crate::os::files::replace_durably;
 use crate::storage::engine::EngineError;
 use crate::storage::identity::{self, Identity};
 
@@ -125,12 +125,7 @@ impl NodeFile {
     }
 
     fn replace(&self, name: &str, bytes: &[u8]) -> io::Result<()> {
-        let draft = self.directory.join(format!("{name}.new"));
-        let mut file = File::create(&draft)?;
-        file.write_all(bytes)?;
-        file.sync_all()?;
-        std::fs::rename(&draft, self.directory.join(name))?;
-        File::open(&self.directory)?.sync_all()
+        replace_durably(&self.directory.join(name), bytes)
     }
 }
 

@@ -11,6 +11,7 @@ use crate::error::Error;
 use crate::tools::client::{Address, Client, ServerOptions, items, named, number, text, words};
 use crate::tools::cluster::{Member, field, members, nodes};
 use crate::tools::layout::is_automatic;
+use crate::tools::status::losses_of;
 use crate::tools::table::say;
 
 /// The clock offset that can noticeably affect which concurrent value is shown, and when keys expire.
@@ -365,8 +366,18 @@ fn asks_for_password(address: &Address) -> bool {
     matches!(said, Err(Error::Answer { why, .. }) if why.starts_with("NOAUTH"))
 }
 
-/// Checks whether the member has found damaged records.
+/// Checks whether the member has lost data, or found damaged records.
 fn check_damage(seen: &Seen, findings: &mut Findings) {
+    if seen.info("unacknowledged_losses").parse().is_ok_and(|losses: u64| losses > 0) {
+        let losses = Client::connect(&seen.address).and_then(|mut client| losses_of(&mut client));
+        findings.fail(format!(
+            "{} has lost data that no peer has repaired: {}; restore what is missing, then run: dotted status \
+             --acknowledge-loss --node {}",
+            seen.name,
+            losses.map_or_else(|why| why.to_string(), |losses| losses.join("; ")),
+            seen.address
+        ));
+    }
     if seen.info("damage_met") == "1" {
         findings.fail(format!(
             "{} found damaged records, and anti-entropy skips the records next to them: restart it to repair them",

@@ -7,19 +7,22 @@ use clap::Args;
 
 use crate::command::dot::anti_entropy::BEHIND_EVENTS;
 use crate::error::Error;
-use crate::tools::client::{ServerOptions, items, named, number, text, words};
+use crate::tools::client::{Client, ServerOptions, items, named, number, text, words};
 use crate::tools::table::{Table, say};
 
 /// The flags of `dotted status`.
 #[derive(Args, Clone, Debug)]
 pub struct StatusOptions {
     /// Check only that this node responds. Use it for liveness probes, which should not fail because another node is
-    /// down.
+    /// down, or because this one is paused or has as many clients as it takes.
     #[arg(long)]
     alive: bool,
     /// Check only that this node should be sent clients, as /ready does. Use it for readiness probes.
     #[arg(long, conflicts_with = "alive")]
     ready: bool,
+    /// First acknowledge the data that this node has lost, so that it no longer counts against its health.
+    #[arg(long, conflicts_with_all = ["alive", "ready"])]
+    acknowledge_loss: bool,
     #[command(flatten)]
     server: ServerOptions,
 }
@@ -27,14 +30,16 @@ pub struct StatusOptions {
 /// Prints the members with their partitions and replication lag, and checks the cluster's health.
 ///
 /// # Errors
-/// [`Error::Unreachable`] and [`Error::Answer`]; [`Error::NotWell`] if the queried node has found damaged records, a
-/// member is unreachable or far behind, or a partition is bootstrapping.
+/// [`Error::Unreachable`] and [`Error::Answer`]; [`Error::NotWell`] if the queried node has lost data or found damaged
+/// records, a member is unreachable or far behind, or a partition is bootstrapping.
 pub fn status(options: &StatusOptions) -> Result<(), Error> {
-    let mut client = options.server.connect()?;
     if options.alive {
-        client.call(&words([&b"PING"[..]]))?;
-        say(format_args!("the node at {} is alive\n", options.server.node));
-        return Ok(());
+        return check_alive(&options.server);
+    }
+    let mut client = options.server.connect()?;
+    if options.acknowledge_loss {
+        losses_of(&mut client)?.iter().for_each(|loss| say(format_args!("acknowledged: {loss}\n")));
+        client.call(&words([&b"DOT.LOSS"[..], b"ACK"]))?;
     }
     if options.ready {
         let status = client.call(&words([&b"DOT.STATUS"[..]]))?;
@@ -112,6 +117,10 @@ pub fn status(options: &StatusOptions) -> Result<(), Error> {
     if of("damage_met") == "1" {
         faults.push(format!("{} found damaged records: restart it to repair them", of("node")));
     }
+    if of("unacknowledged_losses").parse().is_ok_and(|losses: u64| losses > 0) {
+        let losses = losses_of(&mut client)?.join("; ");
+        faults.push(format!("{} has lost data (dotted status --acknowledge-loss clears this): {losses}", of("node")));
+    }
     if filling > 0 {
         faults.push(format!("{filling} partition replicas are bootstrapping"));
     }
@@ -120,4 +129,19 @@ pub fn status(options: &StatusOptions) -> Result<(), Error> {
         faults.push(format!("{behind}: far behind on replication"));
     }
     if faults.is_empty() { Ok(()) } else { Err(Error::NotWell(faults.join("; "))) }
+}
+
+/// Returns the descriptions of a node's unacknowledged losses.
+pub(super) fn losses_of(client: &mut Client) -> Result<Vec<String>, Error> {
+    Ok(items(&client.call(&words([&b"DOT.LOSS"[..], b"LIST"]))?).iter().map(text).collect())
+}
+
+fn check_alive(server: &ServerOptions) -> Result<(), Error> {
+    // Unlike PING, HELLO is answered during a pause.
+    match server.connect().and_then(|mut client| client.call(&words([&b"HELLO"[..]]))) {
+        Err(Error::Answer { why, .. }) if why.starts_with("ERR max number of clients") => {}
+        answer => drop(answer?),
+    }
+    say(format_args!("the node at {} is alive\n", server.node));
+    Ok(())
 }

@@ -14,12 +14,12 @@ use server::engine::{EngineKind, Sync, open};
 use crate::support::{Process, dotted, refused, said, three_nodes};
 
 /// The file that holds the records that were written last.
-fn records_file(data: &Path, engine: &str) -> PathBuf {
+pub(crate) fn records_file(data: &Path, engine: &str) -> PathBuf {
     records_file_in(&data.join(if engine == "redb" { "records.redb" } else { "records" }))
 }
 
 /// Changes a bit of each of these words, where it stands last in the log.
-fn damage(file: &Path, words: &[&str]) -> Vec<u8> {
+pub(crate) fn damage(file: &Path, words: &[&str]) -> Vec<u8> {
     let mut bytes = fs::read(file).unwrap();
     for word in words {
         let at = bytes.windows(word.len()).rposition(|window| window == word.as_bytes()).expect(word);

@@ -5,9 +5,9 @@ use std::io::{Read as _, Write as _};
 use std::path::Path;
 
 use crate::authority::Authority;
-use crate::support::Process;
+use crate::support::{Process, until_well};
 
-fn scrape(node: &Process) -> String {
+pub(crate) fn scrape(node: &Process) -> String {
     let mut stream = std::net::TcpStream::connect(node.client().info("http_address")).expect("the node answers");
     stream
         .write_all(b"GET /metrics HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n")
@@ -21,6 +21,13 @@ fn scrape(node: &Process) -> String {
 fn exposed(metrics: &str) -> BTreeSet<String> {
     let samples = metrics.lines().filter(|line| line.starts_with("dotted_"));
     samples.map(|line| line.split([' ', '{']).next().unwrap_or_default().to_owned()).collect()
+}
+
+/// The value of a sample.
+pub(crate) fn metric(node: &Process, name: &str) -> f64 {
+    let metrics = scrape(node);
+    let value = metrics.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' '));
+    value.and_then(|it| it.parse().ok()).unwrap_or_else(|| panic!("{name} in {metrics}"))
 }
 
 fn expressions(dashboard: &serde_json::Value) -> Vec<String> {
@@ -62,6 +69,9 @@ fn the_dashboard_shows_every_metric_of_a_running_node_and_no_other() {
     let shown: BTreeSet<String> =
         expressions.iter().flat_map(|expression| names(expression)).map(str::to_owned).collect();
     assert_eq!(shown, exposed);
+    let unknown: Vec<_> =
+        names(include_str!("../../grafana/alerts.yaml")).filter(|it| !exposed.contains(*it)).collect();
+    assert!(unknown.is_empty(), "alerts.yaml names {unknown:?}");
 
     // Labels that are asked for, or shown, are there as well.
     let metrics = scrape(&a);
@@ -107,4 +117,17 @@ fn times_are_counted_by_family_and_for_the_disk() {
     // Writes were answered when they were on disk: each has been waited for.
     assert!(value("dotted_sync_duration_seconds_count") >= 8.0);
     assert!(value("dotted_sync_duration_seconds_sum") > 0.0);
+}
+
+#[test]
+fn the_keys_that_nodes_coordinate_add_up_to_those_of_the_cluster() {
+    let (data, http) = (tempfile::tempdir().unwrap(), ["--http", "127.0.0.1:0"]);
+    let a = Process::serve(&data.path().join("a"), &http);
+    let b = Process::serve(&data.path().join("b"), &[&http[..], &["--join", &a.peer_address()]].concat());
+    until_well(&[&a, &b]);
+    let mut client = a.client();
+    (0..100).for_each(|n| assert_eq!(client.run(&format!("SET k{n} v")), "OK"));
+    let sum = |name| metric(&a, name) + metric(&b, name);
+    client.until("PING", |_| (sum("dotted_coordinated_keys"), sum("dotted_stored_keys")) == (100.0, 200.0));
+    assert!(metric(&a, "dotted_wal_bytes") > 0.0 && metric(&a, "dotted_disk_free_bytes") > 0.0);
 }

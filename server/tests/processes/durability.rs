@@ -178,3 +178,19 @@ fn a_node_with_large_values_reads_little_at_its_start() {
     let read: u64 = counted.lines().find_map(|line| line.strip_prefix("rchar: ")?.parse().ok()).unwrap();
     assert!(read < 2_000_000_000, "{read} bytes");
 }
+
+#[test]
+fn a_flush_that_is_killed_removes_all_keys_or_none() {
+    let fill = "for n = 1, 4000 do redis.call('set', ARGV[1] .. n, n) end";
+    for (command, delay_ms) in [("FLUSHALL", 3), ("FLUSHDB", 15), ("FLUSHALL", 50)] {
+        let data = tempfile::tempdir().unwrap();
+        let mut node = Process::serve(data.path(), &["--workers", "2"]);
+        let mut client = node.client();
+        assert_eq!(client.call(&["EVAL", fill, "0", "k"]), "(nil)");
+        client.send(&crate::support::request(&[command]));
+        std::thread::sleep(std::time::Duration::from_millis(delay_ms));
+        node.kill();
+        let keys = Process::serve(data.path(), &[]).client().run("DBSIZE");
+        assert!(["0", "4000"].contains(&keys.as_str()), "{command} after {delay_ms} ms left {keys}");
+    }
+}

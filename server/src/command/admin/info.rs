@@ -85,6 +85,7 @@ fn describe(node: &Node, databases: &BTreeMap<Namespace, KeyCount>, wanted: &[St
         &[
             ("redis_version", REDIS_VERSION.to_owned()),
             ("dotted_version", env!("CARGO_PKG_VERSION").to_owned()),
+            ("dotted_commit", env!("BUILD_COMMIT").to_owned()),
             ("redis_mode", "standalone".to_owned()),
             ("os", std::env::consts::OS.to_owned()),
             ("arch_bits", usize::BITS.to_string()),
@@ -140,6 +141,7 @@ fn describe(node: &Node, databases: &BTreeMap<Namespace, KeyCount>, wanted: &[St
             ("aof_last_write_status", "ok".to_owned()),
             ("durability", durability(node).to_owned()),
             ("damage_met", u8::from(node.disk.has_met_damage()).to_string()),
+            ("unacknowledged_losses", node.losses.all().len().to_string()),
         ],
     );
     section(

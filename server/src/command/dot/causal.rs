@@ -384,14 +384,20 @@ fn resolve(arguments: &Arguments<'_>, keys: &mut Keys<'_, '_>, node: &Arc<Node>)
     let put = Write::Put(cell.kind, vec![(ByteString(cell.name.clone()), ByteString::from(value))]);
     let written = keys.write(key, &put)?;
     // A new value gets the longest TTL of those it replaces, and a chosen sibling keeps its own.
-    let ttls = found
-        .cell(&CellId::deadline())
-        .filter(|_| cell.kind == CellKind::Value && !["BITOR", "VALUE"].contains(&how.as_str()));
-    let own_ms = live.zip(ttls).and_then(|(live, ttls)| {
-        let chosen = reading::siblings(live).into_iter().find(|sibling| sibling.value == value)?;
-        Ttls::of(&ttls.live).sibling_ms(live, chosen.dot)
+    let is_chosen = !["BITOR", "VALUE"].contains(&how.as_str());
+    let ttls = match cell.kind {
+        CellKind::Field => live.and_then(Ttls::of_field),
+        _ => found.cell(&CellId::deadline()).filter(|_| is_chosen).map(|ttls| Ttls::of(&ttls.live)),
+    };
+    let kept_ms = live.zip(ttls).and_then(|(live, ttls)| {
+        let mut sources = reading::siblings(live).into_iter().filter(|sibling| !is_chosen || sibling.value == value);
+        sources.try_fold(0, |longest, sibling| Some(ttls.sibling_ms(live, sibling.dot)?.max(longest)))
     });
-    own_ms.map_or(Ok(()), |ms| expire_written(key, &written, ms, keys))?;
+    match kept_ms {
+        Some(_) if cell.kind == CellKind::Field => keys.expire_field(key, &cell.name, kept_ms)?,
+        Some(ms) => expire_written(key, &written, ms, keys)?,
+        None => {}
+    }
     Ok(Reply::Array(vec![node.seals.seal(&written.own, key, &cell), Reply::Integer(1)]))
 }
 

@@ -123,10 +123,14 @@ fn describe(node: &Node, counts: &[Option<u64>], lacks: &BTreeMap<NodeId, Lack>)
 
 /// Describes the most severe problem in one sentence.
 fn health(node: &Node, own: &Partitions, (silent, behind): (usize, usize)) -> String {
+    let losses = node.losses.all();
     match () {
         () if node.drain.has_begun() => "ending: shutting down after the commands in flight".to_owned(),
         () if own.without_majority > 0 && !Readiness::of(node).serves_its_zone => {
             format!("bad: {} partitions have too few reachable owners for a quorum", own.without_majority)
+        }
+        () if !losses.is_empty() => {
+            format!("bad: this node has lost data, which DOT.LOSS ACK acknowledges: {}", losses.join("; "))
         }
         () if node.disk.has_met_damage() => {
             "bad: this node has damaged records: it repairs them at its next start".to_owned()
@@ -234,5 +238,6 @@ fn disk(node: &Node) -> Reply {
         ("syncs", number(node.disk.syncs.count())),
         ("is-behind", Reply::Integer(node.is_busy().into())),
         ("has-met-damage", Reply::Integer(node.disk.has_met_damage().into())),
+        ("losses", Reply::count(node.losses.all().len())),
     ])
 }

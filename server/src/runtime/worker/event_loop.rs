@@ -5,7 +5,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use replica::{Event, Message, PartitionId, Settings, TICK_MS};
+use replica::{Event, Evicted, Message, PartitionId, Settings, TICK_MS};
 use tokio::net::{TcpStream, UnixStream};
 use tokio::sync::mpsc::UnboundedReceiver;
 
@@ -199,6 +199,7 @@ impl WorkerRef {
             }
             let core = &mut worker.shards.lock(worker.index).core;
             worker.node.live_bytes.note(worker.index, core.live_bytes());
+            worker.node.memory.note_coordinated_keys(worker.index, core.coordinated_keys());
             let config = &worker.node.config;
             let limit = Duration::from_millis(config.stream_latency_ms.get());
             worker.throttle.follow(
@@ -219,6 +220,7 @@ impl WorkerRef {
         let core = &mut worker.shards.lock(worker.index).core;
         worker.node.memory.note(worker.index, core.usage());
         worker.node.memory.note_keys(worker.index, core.live_keys());
+        worker.node.losses.note_sole_writes(worker.index, core.sole_writes());
         worker.node.stats.end_keys(core.take_ended_keys());
         worker.node.stats.hedge(core.take_hedges());
         let standing = core.take_standing();
@@ -242,14 +244,15 @@ impl Worker {
             }
             let mut shard = self.shards.lock(self.index);
             let Shard { core, disk } = &mut *shard;
-            let is_removed = core.evict(now, (partition, &key), disk, &mut self.actions);
+            let which = self.node.config.eviction().evictable();
+            let outcome = core.evict_from(which, now, (partition, &key), disk, &mut self.actions);
             self.backlog_bytes = shard.commit((self.index, &self.node), &mut self.actions, &mut self.jobs, None);
             drop(shard);
             self.act();
-            if is_removed {
+            evicted += usize::from(outcome != Evicted::Nothing);
+            if outcome == Evicted::Key {
                 self.node.stats.evict_key();
                 self.node.notifications.tell("evicted", &key, &self.node);
-                evicted += 1;
             }
         }
         evicted

@@ -43,7 +43,9 @@ impl Checkpointer {
         let (engine, queued) = (Arc::clone(&records), Arc::clone(&queued_bytes));
         std::thread::Builder::new().name("checkpoint".to_owned()).spawn(move || {
             for (frozen, pin) in generations {
+                let began = Instant::now();
                 engine.checkpoint(&frozen.generation, pin).unwrap_or_else(|why| stop(&why));
+                engine.count_checkpoint(began.elapsed());
                 frozen.is_stored.store(true, Ordering::Release);
                 queued.fetch_sub(frozen.generation.bytes() + 1, Ordering::Relaxed);
             }

@@ -357,7 +357,7 @@ impl Store for DiskView {
 impl Disk {
     /// Creates a read-only view, without a writer thread.
     pub(crate) fn reading(records: Arc<dyn Engine>) -> DiskView {
-        Self { records, jobs: channel().0, checkpoint_requests: None, syncs: Arc::default() }.view(0)
+        Self { records, jobs: channel().0, checkpoint_requests: None, log: None, syncs: Arc::default() }.view(0)
     }
 
     /// Creates a worker's view.

@@ -10,6 +10,7 @@
 use std::ops::Bound::{Excluded, Included, Unbounded};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
+use std::time::Duration;
 
 use crate::storage::engine::checked::Checked;
 use crate::storage::engine::checkpoint::{CHUNK_BYTES, write_all_but_last};
@@ -23,6 +24,14 @@ use crate::storage::generation::{self, Direction, Generation, Origin};
 /// The size of the log at which a checkpoint is due. A start reads this much.
 pub(crate) const LOG_BYTES: u64 = 128 * 1024 * 1024;
 
+/// The size of the log, and the totals of the checkpoints since the start.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct LogStats {
+    pub(crate) bytes: u64,
+    pub(crate) checkpoints: u64,
+    pub(crate) checkpoint_time: Duration,
+}
+
 /// The records of a data directory.
 pub(crate) struct Logged {
     folder: PathBuf,
@@ -34,6 +43,8 @@ pub(crate) struct Logged {
     recent: RwLock<[Arc<Generation>; 2]>,
     /// Held during a checkpoint.
     checkpointing: Mutex<()>,
+    /// A copy that can be read while the log waits for the disk.
+    stats: Mutex<LogStats>,
 }
 
 impl Logged {
@@ -49,6 +60,7 @@ impl Logged {
             folder: folder.to_owned(),
             tables: LongKeys::over(Arc::clone(&checked) as Arc<dyn Engine>),
             checked,
+            stats: Mutex::new(LogStats { bytes: log.bytes(), ..LogStats::default() }),
             log: Mutex::new(log),
             recent: RwLock::new([Arc::new(changes), Arc::default()]),
             checkpointing: Mutex::new(()),
@@ -77,6 +89,21 @@ impl Logged {
         self.log().bytes()
     }
 
+    pub(crate) fn stats(&self) -> LogStats {
+        *self.lock_stats()
+    }
+
+    fn lock_stats(&self) -> MutexGuard<'_, LogStats> {
+        self.stats.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Counts a finished checkpoint.
+    pub(crate) fn count_checkpoint(&self, took: Duration) {
+        let bytes = self.log_bytes();
+        let mut stats = self.lock_stats();
+        *stats = LogStats { bytes, checkpoints: stats.checkpoints + 1, checkpoint_time: stats.checkpoint_time + took };
+    }
+
     /// Keeps the batches from the next one on in the log.
     pub(crate) fn pin(&self) -> Pin {
         self.log().pin()
@@ -95,6 +122,7 @@ impl Logged {
         }
         let mut log = self.log();
         log.append(frames, sync).map_err(|error| self.failed(error))?;
+        self.lock_stats().bytes = log.bytes();
         if !own.is_empty() {
             self.change_recent(|[latest, _]| {
                 let latest = Arc::make_mut(latest);

@@ -1,0 +1,60 @@
+# Prometheus alert rules for Dotted. Add this file to `rule_files`, and scrape /metrics of every node as the job "dotted".
+groups:
+  - name: dotted
+    rules:
+      - alert: DottedDown
+        expr: up{job="dotted"} == 0
+        for: 2m
+        labels: {severity: warning}
+        annotations: {summary: "{{ $labels.instance }} does not answer"}
+      - alert: DottedLostData
+        expr: dotted_unacknowledged_losses > 0
+        labels: {severity: critical}
+        annotations: {summary: "{{ $labels.instance }} has lost data that no peer repaired: run dotted doctor"}
+      - alert: DottedDamagedDisk
+        expr: dotted_damaged == 1
+        labels: {severity: critical}
+        annotations: {summary: "{{ $labels.instance }} has found damaged records, which a restart repairs"}
+      - alert: DottedNotReady
+        expr: dotted_ready == 0
+        for: 1m
+        labels: {severity: critical}
+        annotations: {summary: "{{ $labels.instance }} cannot serve its default requests"}
+      - alert: DottedNoMajority
+        expr: dotted_partitions_without_majority > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations: {summary: "{{ $labels.instance }} reaches no majority for {{ $value }} partitions"}
+      - alert: DottedMemberUnreachable
+        expr: dotted_members_alive < dotted_members
+        for: 5m
+        labels: {severity: warning}
+        annotations: {summary: "{{ $labels.instance }} does not reach every member"}
+      - alert: DottedReplicationLag
+        expr: dotted_missing_events > 10000
+        for: 15m
+        labels: {severity: warning}
+        annotations: {summary: "{{ $labels.instance }} and {{ $labels.peer }} differ by {{ $value }} events"}
+      - alert: DottedOutOfMemory
+        expr: increase(dotted_errors_total{code="OOM"}[5m]) > 0
+        labels: {severity: critical}
+        annotations: {summary: "{{ $labels.instance }} refuses writes at maxmemory or maxdisk"}
+      - alert: DottedDiskFilling
+        expr: dotted_disk_free_bytes < 2^30 or predict_linear(dotted_disk_free_bytes[1h], 4 * 3600) < 0
+        for: 10m
+        labels: {severity: warning}
+        annotations: {summary: "the disk of {{ $labels.instance }} is nearly full, and the node exits when it is"}
+      - alert: DottedCheckpointsBehind
+        expr: dotted_wal_bytes > 2^29
+        for: 10m
+        labels: {severity: warning}
+        annotations: {summary: "the write-ahead log of {{ $labels.instance }} keeps growing"}
+      - alert: DottedTaskFailing
+        expr: dotted_failing_tasks > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations: {summary: "a background task of {{ $labels.instance }} fails: see DOT.STATUS"}
+      - alert: DottedCertificateExpires
+        expr: dotted_certificate_expiry_seconds - time() < 14 * 86400
+        labels: {severity: warning}
+        annotations: {summary: "a certificate of {{ $labels.instance }} expires within two weeks"}

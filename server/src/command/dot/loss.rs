@@ -1,0 +1,36 @@
+//! `DOT.LOSS`: lists and acknowledges the data that this node has lost.
+
+use std::sync::Arc;
+
+use crate::command::spec::{Command, NO_KEYS, on_connection, subcommands};
+use crate::node::Node;
+use crate::request::arguments::Arguments;
+use crate::request::session::Session;
+use crate::request::step::Step;
+use crate::resp::Reply;
+
+pub(crate) static COMMANDS: &[Command] = &[on_connection(
+    "DOT.LOSS",
+    2,
+    &["admin"],
+    NO_KEYS,
+    "dot",
+    "LIST | ACK: lists this node's losses of data that no peer has repaired, or acknowledges them.",
+    loss,
+)
+.subcommands(subcommands::DOT_LOSS)];
+
+fn loss(arguments: &Arguments<'_>, _: &mut Session, node: &Arc<Node>) -> Step {
+    match arguments.word(1).as_str() {
+        "LIST" => Reply::Array(node.losses.all().into_iter().map(Reply::bulk).collect()),
+        "ACK" => match node.losses.acknowledge() {
+            Ok(count) => {
+                tracing::info!("an operator has acknowledged {count} losses of data");
+                Reply::count(count)
+            }
+            Err(why) => Reply::error(format!("ERR cannot remove the record of the loss: {why}")),
+        },
+        _ => Reply::error("ERR DOT.LOSS LIST | ACK"),
+    }
+    .into()
+}

@@ -1,0 +1,77 @@
+//! A node that has lost data says so until an operator acknowledges it.
+
+use std::path::Path;
+
+use crate::damage::{damage, records_file};
+use crate::dashboard::metric;
+use crate::support::{Process, dotted, refused, said, three_nodes, until_well};
+
+const HTTP: [&str; 2] = ["--http", "127.0.0.1:0"];
+
+fn losses(node: &Process) -> String {
+    node.client().run("DOT.LOSS LIST")
+}
+
+fn kill_and_damage(node: &mut Process, data: &Path, value: &str) {
+    node.kill();
+    damage(&records_file(data, "fjall"), &[value]);
+}
+
+#[test]
+fn a_loss_is_reported_across_restarts_until_it_is_acknowledged() {
+    let data = tempfile::tempdir().unwrap();
+    let mut node = Process::serve(data.path(), &HTTP);
+    node.client().run_all("SET a value-a; SET b value-b; SET c value-c");
+    kill_and_damage(&mut node, data.path(), "value-b");
+    for _ in 0..2 {
+        let node = Process::serve(data.path(), &HTTP);
+        assert!(node.client().run("DOT.STATUS").contains("bad: this node has lost data"));
+        assert!(refused(&dotted(&["status", "--node", &node.address])).contains("has lost data"));
+        let doctor = dotted(&["doctor", "--node", &node.address]);
+        assert!(!doctor.status.success() && String::from_utf8_lossy(&doctor.stdout).contains("--acknowledge-loss"));
+        assert_eq!(metric(&node, "dotted_unacknowledged_losses"), 1.0);
+        said(&dotted(&["status", "--ready", "--node", &node.address]));
+    }
+    let node = Process::serve(data.path(), &HTTP);
+    assert!(said(&dotted(&["status", "--acknowledge-loss", "--node", &node.address])).contains("acknowledged: "));
+    drop(node);
+    let node = Process::serve(data.path(), &HTTP);
+    said(&dotted(&["status", "--node", &node.address]));
+    assert_eq!(metric(&node, "dotted_unacknowledged_losses"), 0.0);
+}
+
+#[test]
+#[ignore = "long: restarts nodes or waits for timeouts"]
+fn damage_in_a_cluster_is_a_loss_only_if_no_peer_has_the_writes() {
+    let data = tempfile::tempdir().unwrap();
+    let (directory, [a, b, mut c]) = (data.path().join("c"), three_nodes(data.path()));
+    c.client().run_all("DOT.WITH W 3; SET shared value-shared; SET later 1");
+    until_well(&[&a, &b, &c]);
+    kill_and_damage(&mut c, &directory, "value-shared");
+    let mut c = Process::serve(&directory, &["--name", "c"]);
+    until_well(&[&a, &b, &c]);
+    assert_eq!(losses(&c), "");
+
+    let mut client = c.client();
+    client.run("DOT.FAULT CUT c");
+    client.until("DOT.LAYOUT SHOW", |shown| shown.matches("alive\n1").count() == 1);
+    assert_eq!(client.run_all("SET alone value-alone; SET later 2"), "OK; OK");
+    client.until("PING", |_| directory.join("sole-writes").exists());
+    kill_and_damage(&mut c, &directory, "value-alone");
+    assert!(losses(&Process::serve(&directory, &["--name", "c"])).contains("no other node had"));
+}
+
+#[test]
+#[ignore = "long: restarts nodes or waits for timeouts"]
+fn the_replacement_of_a_node_that_had_the_only_copy_reports_the_loss() {
+    let data = tempfile::tempdir().unwrap();
+    let a = Process::serve(&data.path().join("a"), &["--name", "a", "--replicas", "1"]);
+    let join = |name: &str| Process::serve(&data.path().join(name), &["--name", name, "--join", &a.peer_address()]);
+    let mut b = join("b");
+    until_well(&[&a, &b]);
+    b.kill();
+    a.client().until("DOT.LAYOUT SHOW", |shown| shown.matches("alive\n1").count() == 1);
+    let c = Process::serve(&data.path().join("c"), &["--name", "c", "--join", &a.peer_address()]);
+    dotted(&["replace", "b", "c", "--yes", "--no-wait", "--node", &a.address]);
+    c.client().until("DOT.LOSS LIST", |losses| losses.contains("the replaced node b"));
+}

@@ -1,0 +1,44 @@
+//! The liveness and readiness probes, and `--version`.
+
+use crate::support::{Client, Process, dotted, in_memory, refused, said, three_nodes};
+
+fn probe(node: &Process, kind: &str) -> std::process::Output {
+    dotted(&["status", kind, "--node", &node.address])
+}
+
+#[test]
+fn a_node_that_is_paused_or_full_of_clients_is_alive() {
+    let mut node = in_memory(&[]);
+    let mut client = node.client();
+    assert_eq!(client.run("CLIENT PAUSE 600000 ALL"), "OK");
+    said(&probe(&node, "--alive"));
+    node.kill();
+    refused(&probe(&node, "--alive"));
+
+    let node = in_memory(&["--maxclients", "1"]);
+    let mut client = node.client();
+    assert_eq!(client.run("PING"), "PONG");
+    assert!(Client::connect(&node.address).receive_text().contains("max number of clients"));
+    said(&probe(&node, "--alive"));
+}
+
+#[test]
+fn a_node_is_ready_while_it_can_serve_its_default_requests() {
+    let data = tempfile::tempdir().unwrap();
+    let [a, b, c] = three_nodes(data.path());
+    drop((b, c));
+    let mut client = a.client();
+    client.until("DOT.LAYOUT SHOW", |shown| shown.matches("alive\n1").count() == 1);
+    assert_eq!(client.run_all("SET k v; GET k"), "OK; v");
+    said(&probe(&a, "--ready"));
+    assert_eq!(client.run("CONFIG SET strict-quorum 1"), "OK");
+    assert!(a.client().run("GET k").starts_with("NOQUORUM"));
+    refused(&probe(&a, "--ready"));
+}
+
+#[test]
+fn the_version_names_the_commit() {
+    let commit = in_memory(&[]).client().info("dotted_commit");
+    assert_eq!(said(&dotted(&["--version"])).trim(), format!("dotted {} ({commit})", env!("CARGO_PKG_VERSION")));
+    assert!(commit.len() >= 7, "{commit}");
+}
