@@ -6,8 +6,9 @@ use std::sync::Arc;
 
 use clap::{Args as _, FromArgMatches as _};
 use replica::{
-    Action, Actor, Answer, ByteString, Change, ClusterId, Core, Event, Incarnation, Member, Members, MemoryStore,
-    Message, NodeId, Now, PartitionId, PartitionSet, Request, RequestId, Settings, TICK_MS, Ticket, View,
+    Action, Actor, Answer, ByteString, Change, ClusterId, Core, Event, Evictable, Incarnation, Member, Members,
+    MemoryStore, Message, Namespace, NodeId, Now, PartitionId, PartitionSet, Request, RequestId, Settings, TICK_MS,
+    Ticket, View,
 };
 use server::command::{self, Arguments};
 use server::config::ServeOptions;
@@ -89,7 +90,16 @@ pub struct Cluster {
     /// The nodes that are cut off from the rest.
     pub cut: Vec<usize>,
     /// With several, the nodes are dealt out among them, and every command is local.
-    zones: usize,
+    pub zones: usize,
+    /// The database that commands use: 0 or 1.
+    pub database: u8,
+    /// Do nodes evict only keys with a TTL?
+    pub is_volatile: bool,
+    /// The node that loses half of the deltas and the anti-entropy messages that are sent to it or by it.
+    pub lossy: Option<usize>,
+    /// The number of messages that were lost.
+    pub lost: u64,
+    rng: fastrand::Rng,
     /// Whether the event at hand is a request.
     is_asked: bool,
     now_ms: u64,
@@ -121,6 +131,11 @@ impl Cluster {
             replicas,
             cut,
             zones,
+            database: 0,
+            is_volatile: false,
+            lossy: None,
+            lost: 0,
+            rng: fastrand::Rng::with_seed(0),
             is_asked: false,
             now_ms: 0,
             requests: 0,
@@ -129,6 +144,7 @@ impl Cluster {
             coordinator: 0,
             batches,
         };
+        cluster.set_policy("allkeys-lru");
         cluster.split(&[]);
         cluster.pass(2 * TICK_MS);
         cluster
@@ -162,6 +178,24 @@ impl Cluster {
         replica.actor.incarnation.0 += 1;
         replica.core = core(replica.actor, self.partition, &replica.store, &self.node);
         self.split(&self.cut.clone());
+    }
+
+    pub fn set_policy(&mut self, policy: &str) {
+        self.is_volatile = policy.starts_with("volatile");
+        assert_eq!(self.run(0, &format!("CONFIG SET maxmemory-policy {policy}")).reply, ["OK"]);
+    }
+
+    /// Makes a node evict a key of the selected database.
+    pub fn evict(&mut self, node: usize, key: &str) -> Batch {
+        let (now, mut actions) = (Now { mono_ms: self.now_ms, wall_ms: self.wall_ms(node) }, Vec::new());
+        let which = if self.is_volatile { Evictable::KeysWithTtl } else { Evictable::AnyKey };
+        let key = Namespace::new(self.database).unwrap().stored(key.as_bytes());
+        let Replica { core, store, .. } = &mut self.replicas[node];
+        core.evict_from(which, now, (self.partition, &key), store, &mut actions);
+        actions.into_iter().for_each(|action| self.act(node, action));
+        let changes = self.batches.pop().map_or(Vec::new(), |batch| batch.changes);
+        self.deliver();
+        Batch { node, wall_ms: now.wall_ms, changes, is_sweep: false }
     }
 
     /// Lets time pass, and gives what the nodes have removed by themselves.
@@ -217,6 +251,11 @@ impl Cluster {
                     self.batches.push(Batch { node, wall_ms: self.wall_ms(node), changes: changes.clone(), is_sweep });
                 }
                 let to = self.side(node).into_iter().find(|other| self.replicas[*other].actor.node == to);
+                let is_lossy = self.lossy.is_some_and(|lossy| to == Some(lossy) || node == lossy);
+                if is_lossy && is_replication(&message) && self.rng.bool() {
+                    self.lost += 1;
+                    return;
+                }
                 self.queue.extend(to.map(|to| (to, Event::Peer(self.replicas[node].actor.node, message))));
             }
             Action::Answer(_, answer) => self.answer = Some(answer),
@@ -233,7 +272,10 @@ impl Cluster {
     }
 
     fn reply(&mut self, node: usize, words: &[ByteString]) -> Reply {
-        self.reply_on(node, words, |_| Session::without_connection())
+        let (mut session, select) =
+            (Session::without_connection(), ["SELECT".into(), self.database.to_string().into()]);
+        let _ = command::run(&Arguments::kept(&select), &mut session, &self.node);
+        self.reply_on(node, words, |_| session)
     }
 
     /// Sends a device's pull or push for the key `k`, and returns the answer or the error.
@@ -243,12 +285,6 @@ impl Cluster {
             Reply::Bulk(answer) => Ok(answer.into()),
             other => Err(format!("{other:?}")),
         }
-    }
-
-    pub fn flush_database(&mut self, number: u8) {
-        let (mut session, select) = (Session::without_connection(), ["SELECT".into(), number.to_string().into()]);
-        let _ = command::run(&Arguments::kept(&select), &mut session, &self.node);
-        assert_eq!(self.reply_on(0, &["FLUSHDB".into()], |_| session), Reply::ok());
     }
 
     fn reply_on(&mut self, node: usize, words: &[ByteString], session: impl FnOnce(&Node) -> Session) -> Reply {
@@ -267,7 +303,8 @@ impl Cluster {
         }
     }
 
-    /// Runs a command at a node. `<context>` is that of a `DOT.GET` just before, and `<dump>` a dump of the string `restored`.
+    /// Runs a command at a node. `<context>` is that of a `DOT.GET` just before, `<other>` the database that is not selected,
+    /// and `<dump>` a dump of the string `restored`.
     pub fn run(&mut self, node: usize, command: &str) -> Outcome {
         let words: Vec<&str> = command.split(' ').collect();
         let word = |word: &&str| match *word {
@@ -275,6 +312,7 @@ impl Cluster {
                 Reply::Map(pairs) if pairs[0].1 != Reply::Null => tokens(pairs[0].1.clone()).concat().into(),
                 _ => "-".into(),
             },
+            "<other>" => (1 - self.database).to_string().into(),
             "<dump>" => Dump { contents: Contents::String("restored".into()), deadline_ms: None }.to_bytes().into(),
             word => word.trim_matches('"').into(),
         };
@@ -282,6 +320,12 @@ impl Cluster {
         let reply = tokens(self.reply(node, &words));
         Outcome { reply, wall_ms: self.wall_ms(self.coordinator), batches: std::mem::take(&mut self.batches) }
     }
+}
+
+/// Is this a delta or a message of anti-entropy? With three owners in reach, no reply waits for a particular one.
+fn is_replication(message: &Message) -> bool {
+    use Message::{Clock, Delta, DeltaHeld, Missing, Pull};
+    matches!(message, Delta(..) | DeltaHeld(..) | Clock(..) | Pull(..) | Missing(..))
 }
 
 fn core(actor: Actor, partition: PartitionId, store: &MemoryStore, node: &Arc<Node>) -> Core {

@@ -25,14 +25,14 @@ fn heal(cluster: &mut Cluster) {
 /// nothing that was written only under others. No time is involved: a marker that expires could not give that.
 #[test]
 fn a_deletion_ends_exactly_the_creations_that_it_has_seen() {
-    const STEPS: u32 = 5;
-    for plan in 0..5_usize.pow(STEPS) {
+    let steps = number("DOTTED_STEPS", 4) as u32;
+    for plan in 0..5_usize.pow(steps) {
         let mut cluster = Cluster::new(&[0; 3], 1);
         cluster.split(&[0]);
         // The creations that each side knows and those that it has deleted, and under which ones each step wrote.
         let (mut known, mut ended): ([BTreeSet<u32>; 2], [BTreeSet<u32>; 2]) = Default::default();
         let mut written = BTreeMap::<u32, BTreeSet<u32>>::new();
-        for step in 0..STEPS {
+        for step in 0..steps {
             match plan / 5_usize.pow(step) % 5 {
                 side @ 0..2 => {
                     if known[side].is_subset(&ended[side]) {

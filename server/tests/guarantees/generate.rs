@@ -62,10 +62,11 @@ const FAMILIES: [Family; 10] = [
     ),
     Family(
         "f",
-        "HSET @ $m $v; HSET @ p $v; HSETEX @ PXAT 410244480000$n FIELDS 1 $m $v; HPEXPIREAT @ 410244480000$n FIELDS 1 p; \
-         HEXPIREAT @ 410244480$n FIELDS 1 $m; HEXPIRE @ $n000 FIELDS 1 p; HPEXPIRE @ 0 FIELDS 1 $m; HPERSIST @ FIELDS 1 p; \
-         HGETEX @ PXAT 410244480000$n FIELDS 1 $m; HGETDEL @ FIELDS 1 $m",
-        "HGETALL @; HPEXPIRETIME @ FIELDS 1 p",
+        "HSET @ $m $v; HSET @ p $v; HINCRBY @ p $n; HINCRBY @ $m $n; HDEL @ $m; HSETEX @ PX $t FIELDS 1 $m $v; \
+         HPEXPIRE @ $t FIELDS 1 p; HPEXPIRE @ $t FIELDS 1 $m; HPEXPIREAT @ $T FIELDS 1 p; HEXPIREAT @ $S FIELDS 1 $m; \
+         HEXPIRE @ $n FIELDS 1 p; HPEXPIRE @ 0 FIELDS 1 $m; HPERSIST @ FIELDS 1 p; HPERSIST @ FIELDS 1 $m; \
+         HGETEX @ PX $t FIELDS 1 $m; HGETDEL @ FIELDS 1 $m",
+        "HGETALL @; HLEN @; HPEXPIRETIME @ FIELDS 1 p",
     ),
     Family("p", "PFADD @ $m; PFADD @ $m; PFMERGE @ %", "PFCOUNT @"),
     Family(
@@ -80,10 +81,17 @@ const FAMILIES: [Family; 10] = [
 const MIXED: usize = 7;
 
 const GENERIC: &str = "PEXPIRE @ $t; PEXPIRE @ $t; PEXPIRE @ $t; EXPIRE @ $n; PEXPIREAT @ $T; EXPIREAT @ $S; PERSIST @; DEL @; \
-                       DEL @; UNLINK @; RENAME @ %; RENAMENX @ %; COPY @ % REPLACE; MOVE @ 1";
+                       DEL @; UNLINK @; RENAME @ %; RENAMENX @ %; COPY @ % REPLACE; MOVE @ <other>";
 
 fn pick<'t>(rng: &mut Rng, list: &'t str) -> &'t str {
     rng.choice(list.split("; ").collect::<Vec<_>>()).unwrap()
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Extra {
+    Databases,
+    Evictions,
+    LostMessages,
 }
 
 struct Generator {
@@ -92,13 +100,31 @@ struct Generator {
     families: [usize; 2],
     /// Of ten commands, about how many are on keys of any type.
     generic: u8,
+    /// The commands and faults that only some scenarios have.
+    extras: Vec<Extra>,
     lines: Vec<Line>,
 }
 
 impl Generator {
+    fn key(&self, family: usize, key: usize) -> String {
+        format!("{}{}{}", if self.nodes > 3 { "{far}" } else { "{t}" }, FAMILIES[family].0, key % 2)
+    }
+
+    fn select(&mut self, database: u8) {
+        self.lines.push(Line::Run { node: 0, command: format!("SELECT {database}"), reply: None });
+    }
+
+    fn extra(&mut self, extra: Extra, node: usize) {
+        let (one, other) = (self.rng.u8(..2), usize::from(self.rng.u8(..5) == 0));
+        match extra {
+            Extra::Databases => self.select(one),
+            Extra::Evictions => self.lines.push(Line::Evict(node, self.key(self.families[other], other))),
+            Extra::LostMessages => self.lines.push(Line::Lose(self.nodes - 1 - usize::from(one))),
+        }
+    }
+
     fn push(&mut self, node: usize, template: &str, family: usize, key: usize) {
-        let tag = if self.nodes > 3 { "{far}" } else { "{t}" };
-        let name = |key: usize| format!("{tag}{}{}", FAMILIES[family].0, key % 2);
+        let name = |key: usize| self.key(family, key);
         let mut command = template.replace('@', &name(key)).replace('%', &name(key + 1));
         let (rng, soon_ms) = (&mut self.rng, START_MS + 250 * self.lines.len() as u64);
         while let Some(at) = command.match_indices('$').map(|(at, _)| at).find(|at| !command[*at..].starts_with("$ ")) {
@@ -128,6 +154,10 @@ impl Generator {
             8 => return self.lines.push(Line::Restart(node)),
             9 => pick(rng, "FLUSHALL; FLUSHDB; DBSIZE; KEYS *; DBSIZE; KEYS *"),
             10..20 => pick(rng, FAMILIES[of_command].2),
+            20..32 if !self.extras.is_empty() => {
+                let extra = self.extras[rng.usize(..self.extras.len())];
+                return self.extra(extra, node);
+            }
             _ if rng.u8(..10) < self.generic => pick(rng, GENERIC),
             _ => pick(rng, FAMILIES[of_command].1),
         };
@@ -140,6 +170,15 @@ impl Generator {
     }
 
     fn read_all(&mut self) {
+        if self.extras.contains(&Extra::Databases) {
+            self.select(1);
+            self.read_database();
+            self.select(0);
+        }
+        self.read_database();
+    }
+
+    fn read_database(&mut self) {
         let (node, mut families) = (self.rng.usize(..self.nodes), self.families.to_vec());
         families.dedup();
         for (family, key) in families.iter().flat_map(|family| [(*family, 0), (*family, 1)]) {
@@ -156,7 +195,11 @@ pub fn scenario(seed: u64) -> Scenario {
     // Different last digits keep the times of two sides apart.
     let skew = |node: usize| if node + 3 < nodes { 0 } else { rng.u64(..40) * 10 + node as u64 };
     let skews_ms = (0..nodes).map(skew).collect();
-    let mut generator = Generator { generic: rng.u8(..5), rng, nodes, families, lines: Vec::new() };
+    let extras = [Extra::Databases, Extra::Evictions, Extra::LostMessages].into_iter().filter(|_| rng.u8(..3) == 0);
+    let extras: Vec<Extra> = extras.collect();
+    let is_volatile = extras.contains(&Extra::Evictions) && rng.bool();
+    let lines = is_volatile.then(|| Line::Policy("volatile-lru".to_owned())).into_iter().collect();
+    let mut generator = Generator { generic: rng.u8(..5), rng, nodes, families, extras, lines };
     for _ in 0..2 {
         (0..generator.rng.u8(..8)).for_each(|_| generator.step(&[]));
         let mut cut = vec![generator.rng.usize(..3), generator.rng.usize(..nodes)];

@@ -1,4 +1,5 @@
-//! Holds the replies of the real command handlers to a specification, through netsplits, restarts and clock skew.
+//! Holds the replies of the real command handlers to a specification, through netsplits, restarts, lost messages,
+//! evictions and clock skew.
 //!
 //! `DOTTED_SEEDS=N` sets how many random scenarios run, and `DOTTED_FIRST_SEED` where they begin. A failure is shrunk and
 //! printed as a scenario.
@@ -47,6 +48,16 @@ fn a_write_under_a_ttl_expires_with_it_although_another_clock_is_fast() {
 }
 
 #[test]
+fn replies_do_not_change_while_a_replica_loses_messages() {
+    let mut cluster = Cluster::new(&[0; 3], 1);
+    cluster.lossy = Some(2);
+    for count in 1..=60 {
+        assert_eq!(cluster.run(count % 3, "INCR n").reply, [count.to_string()]);
+    }
+    assert!(cluster.lost > 5);
+}
+
+#[test]
 fn flushdb_removes_the_groups_of_streams_without_entries_in_its_database_only() {
     for (flush, groups) in [(0, 0), (1, 1)] {
         let mut cluster = Cluster::new(&[0; 3], 1);
@@ -58,7 +69,9 @@ fn flushdb_removes_the_groups_of_streams_without_entries_in_its_database_only() 
         cluster.run(1, "XGROUP CREATE s g 0");
         cluster.split(&[]);
         cluster.pass(3_000);
-        cluster.flush_database(flush);
+        cluster.database = flush;
+        assert_eq!(cluster.run(0, "FLUSHDB").reply, ["OK"]);
+        cluster.database = 0;
         assert_eq!(cluster.run(0, "XINFO GROUPS s").reply.iter().filter(|it| *it == "g").count(), groups);
     }
 }

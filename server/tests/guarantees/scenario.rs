@@ -4,7 +4,11 @@
 //! == name N              N nodes, named a, b, c ..; of five, a and b own none of the keys
 //! == name N Z            the same in Z zones, with local commands
 //! a: COMMAND => REPLY    sent to node a; the reply is optional, and is JSON without nesting
+//! a: SELECT 1            later commands to any node use this database
 //! cut a b | heal | sleep SECONDS | restart a
+//! lose c                 until the next cut, restart or eviction, c loses half of the messages that no reply waits for
+//! policy volatile-lru    the eviction policy of all nodes
+//! evict a KEY            a is out of memory, and picks this key
 //! ```
 
 use std::collections::BTreeMap;
@@ -12,7 +16,7 @@ use std::collections::BTreeMap;
 use replica::{CellKind, Place};
 
 use crate::cluster::{Batch, Cluster, GRACE_MS};
-use crate::spec::{History, Moment, Side};
+use crate::spec::{History, Moment, Side, in_other_database};
 
 #[derive(Clone)]
 pub enum Line {
@@ -21,6 +25,9 @@ pub enum Line {
     Heal,
     Sleep(u64),
     Restart(usize),
+    Lose(usize),
+    Policy(String),
+    Evict(usize, String),
 }
 
 #[derive(Clone)]
@@ -37,6 +44,8 @@ pub struct Fault(usize, Vec<String>, Vec<String>);
 
 /// How long nodes take to notice a cut, or to catch up.
 const SETTLE_MS: u64 = 2_200;
+/// How long anti-entropy takes to repeat an exchange that was lost.
+const RETRY_MS: u64 = 6_000;
 const COMMAND_MS: u64 = 10;
 
 impl Scenario {
@@ -50,6 +59,9 @@ impl Scenario {
             Some(("cut", names)) => Line::Cut(names.split(' ').map(node).collect()),
             Some(("sleep", seconds)) => Line::Sleep((seconds.parse::<f64>().unwrap() * 1_000.0) as u64),
             Some(("restart", name)) => Line::Restart(node(name)),
+            Some(("lose", name)) => Line::Lose(node(name)),
+            Some(("policy", policy)) => Line::Policy(policy.to_owned()),
+            Some(("evict", rest)) => Line::Evict(node(rest), rest[2..].to_owned()),
             Some((name, rest)) => {
                 let (command, reply) = rest.split_once(" => ").map_or((rest, None), |(it, reply)| (it, Some(reply)));
                 let reply = reply.map(|json| flat(&serde_json::from_str(json).unwrap()));
@@ -73,6 +85,9 @@ impl Scenario {
             Line::Heal => "heal".to_owned(),
             Line::Sleep(ms) => format!("sleep {}", *ms as f64 / 1_000.0),
             Line::Restart(node) => format!("restart {}", name(node)),
+            Line::Lose(node) => format!("lose {}", name(node)),
+            Line::Policy(policy) => format!("policy {policy}"),
+            Line::Evict(node, key) => format!("evict {} {key}", name(node)),
         };
         let lines = self.lines[..=*at].iter().map(line).collect::<Vec<_>>().join("\n");
         let (name, skews) = (&self.name, &self.skews_ms);
@@ -138,8 +153,13 @@ type Checked = Result<(), (Vec<String>, Vec<String>)>;
 impl Run {
     fn line(&mut self, line: &Line) -> Checked {
         let pause_ms = match line {
+            Line::Run { command, .. } if command.starts_with("SELECT") => {
+                self.cluster.database = command["SELECT ".len()..].parse().unwrap();
+                0
+            }
             Line::Run { node, command, reply } => return self.command(*node, command, reply.as_deref()),
             Line::Cut(nodes) if self.cluster.cut.is_empty() => {
+                self.stop_losing()?;
                 self.pass(SETTLE_MS)?;
                 self.cluster.split(nodes);
                 let rest = (0..).find(|node| !nodes.contains(node)).unwrap();
@@ -157,11 +177,41 @@ impl Run {
             }
             Line::Sleep(ms) => *ms,
             Line::Restart(node) => {
+                self.stop_losing()?;
                 self.cluster.restart(*node);
                 SETTLE_MS
             }
+            // A node that coordinates, as one in each zone does, would answer by what it has.
+            Line::Lose(node) => {
+                self.stop_losing()?;
+                let owners = self.cluster.owners(*node);
+                self.cluster.lossy =
+                    (owners.len() == 3 && owners[0] != *node && self.cluster.zones == 1).then_some(*node);
+                0
+            }
+            Line::Policy(policy) => {
+                self.cluster.set_policy(policy);
+                0
+            }
+            Line::Evict(node, key) => return self.evict(*node, key),
         };
         self.pass(pause_ms)
+    }
+
+    fn stop_losing(&mut self) -> Checked {
+        if self.cluster.lossy.take().is_some() { self.pass(RETRY_MS) } else { Ok(()) }
+    }
+
+    fn evict(&mut self, node: usize, key: &str) -> Checked {
+        self.stop_losing()?;
+        let key = if self.cluster.database == 0 { key.to_owned() } else { in_other_database(key) };
+        let is_open = !self.cluster.cut.is_empty() && self.side(node, 0, &[]).has_cancelled_increments(&key);
+        if self.cluster.owners(node).contains(&node) && !is_open {
+            let Batch { wall_ms, changes, .. } =
+                self.cluster.evict(node, key.trim_start_matches(&in_other_database("")));
+            self.side(node, wall_ms, &changes).evict(&key);
+        }
+        self.pass(COMMAND_MS)
     }
 
     fn side<'s>(&'s mut self, node: usize, wall_ms: u64, changes: &[replica::Change]) -> Side<'s> {
@@ -171,7 +221,13 @@ impl Run {
             stamps.extend(change.entry.as_ref().map(|entry| (key, entry.at.0)));
         }
         let actor = changes.first().map(|change| change.dot.actor);
-        let moment = Moment { wall_ms, stamps, actor, is_blind: self.cluster.owners(node).is_empty() };
+        let moment = Moment {
+            wall_ms,
+            stamps,
+            actor,
+            is_blind: self.cluster.owners(node).is_empty(),
+            is_volatile: self.cluster.is_volatile,
+        };
         Side { history: &mut self.sides[usize::from(self.cluster.cut.contains(&node))], facts: &mut self.facts, moment }
     }
 
@@ -213,7 +269,9 @@ impl Run {
             }
         }
         let given = essence(command, outcome.reply);
-        let expected = self.side(node, outcome.wall_ms, &changes).reply(command, &given);
+        let swaps = self.cluster.database == 1;
+        let mut side = self.side(node, outcome.wall_ms, &changes);
+        let expected = if swaps { side.reply_in_database_1(command, &given) } else { side.reply(command, &given) };
         for expected in [&expected[..]].into_iter().chain(documented) {
             if expected.len() != given.len() || !expected.iter().zip(&given).all(|(x, y)| is_same(command, x, y)) {
                 return Err((expected.to_vec(), given));

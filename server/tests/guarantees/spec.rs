@@ -4,6 +4,7 @@
 //! what facts mean, `spec/expiry.rs` when they expire, and `spec/commands.rs` which each command makes and replaces.
 
 mod commands;
+mod eviction;
 mod expiry;
 mod fields;
 
@@ -18,7 +19,7 @@ enum Type {
     Zset,
     List,
     Stream,
-    /// The state of a consumer group, or the TTL of a field. Neither is a type.
+    /// The state of a consumer group, and TTLs. Neither is a type.
     Group,
     Expiry,
 }
@@ -40,10 +41,10 @@ enum What {
     /// A group has come to this id, and has read or skipped these entries.
     Progress(String, BTreeSet<Id>),
     Ttl(expiry::Ttl),
-    /// These values of a hash field expire at this time, or never.
-    FieldTtl(Option<u64>, Vec<Id>),
     /// The key has expired: what was written before this time stays gone.
     Expired(u64),
+    /// One of the last two, for a hash field.
+    OfField(Box<What>),
 }
 
 type Id = u32;
@@ -77,6 +78,21 @@ impl History {
         self.replaced.extend(other.replaced);
         self.cancelled.extend(other.cancelled);
     }
+
+    /// Exchanges databases 0 and 1. Commands are specified for database 0.
+    fn swap_databases(&mut self) {
+        self.facts.values_mut().for_each(|fact| fact.key = in_other_database(&fact.key));
+    }
+}
+
+/// The start of the names under which the replicas know the keys of database 1.
+fn database_prefix() -> String {
+    String::from_utf8_lossy(&replica::Namespace::new(1).unwrap().stored(b"")).into_owned()
+}
+
+/// The stored name of the same key in the other database.
+pub fn in_other_database(key: &str) -> String {
+    key.strip_prefix(&database_prefix()).map_or_else(|| database_prefix() + key, str::to_owned)
 }
 
 /// When and where a command runs.
@@ -87,6 +103,8 @@ pub struct Moment {
     pub actor: Option<replica::Actor>,
     /// Is no owner in reach?
     pub is_blind: bool,
+    /// Do nodes evict only keys with a TTL?
+    pub is_volatile: bool,
 }
 
 pub struct Side<'s> {
@@ -208,25 +226,44 @@ impl Side<'_> {
         }
     }
 
+    /// Replaces what is seen in a cell, and its TTLs if it is a hash field.
+    fn clear_cell(&mut self, key: &str, of: Type, name: &str) {
+        let cell = self.cell(key, of, name);
+        if of == Type::Hash {
+            self.replace_field_ttls(key, name, |_| true);
+        }
+        self.replace(cell);
+    }
+
+    /// A write to one cell. Of a hash, it removes what has expired of this field and leaves the others alone.
+    fn write_cell(&mut self, (key, of, name): (&str, Type, &str), change: impl FnOnce(&mut Self)) {
+        if of == Type::Hash {
+            self.expire_field(key, name, true);
+        }
+        self.write(key, change);
+    }
+
     fn overwrite(&mut self, key: &str, of: Type, name: &str, text: &str, how: How) {
         let is_blind =
             self.moment.is_blind && how == How::Plain && matches!(of, Type::String | Type::Hash | Type::Zset);
-        self.replace(self.cell(key, of, name));
+        self.clear_cell(key, of, name);
         self.make(key, of, name, What::Value(text.to_owned(), if is_blind { How::Blind } else { how }));
     }
 
     /// Writes a cell in place of all that is seen there.
     fn put(&mut self, key: &str, of: Type, name: &str, text: &str) {
-        self.write(key, |side| side.overwrite(key, of, name, text, How::Plain));
+        self.write_cell((key, of, name), |side| side.overwrite(key, of, name, text, How::Plain));
     }
 
     fn remove(&mut self, key: &str, of: Type, names: &[String]) -> usize {
-        let present = names.iter().filter(|name| !self.cell(key, of, name).is_empty()).count();
-        self.write(key, |side| names.iter().for_each(|name| side.replace(side.cell(key, of, name))));
-        present
+        let present: Vec<_> = names.iter().filter(|name| !self.cell(key, of, name).is_empty()).collect();
+        names.iter().filter(|_| of == Type::Hash).for_each(|name| self.expire_field(key, name, true));
+        self.write(key, |side| present.iter().for_each(|name| side.clear_cell(key, of, name)));
+        present.len()
     }
 
     fn delete(&mut self, key: &str) {
+        self.expire_fields(key, true);
         self.write(key, |side| {
             side.replace(side.live(key).into_iter().filter(|it| !matches!(it.what, What::Expired(_))))
         });
@@ -253,28 +290,36 @@ impl Side<'_> {
     }
 
     fn increment(&mut self, key: &str, of: Type, name: &str, amount: f64) {
-        self.write(key, |side| {
-            // A blind value has not seen the counter, so the count starts over from it.
-            if let Some(Sibling { text, fact: Some(fact) }) = side.siblings(key, of, name).into_iter().next()
-                && fact.value().unwrap().1 == How::Blind
-            {
-                if side.moment.is_blind {
-                    return side.overwrite(key, of, name, &(number(&text).unwrap() + amount).to_string(), How::Plain);
-                }
-                side.overwrite(key, of, name, &text, How::Plain);
+        self.write_cell((key, of, name), |side| {
+            let ttl = side.field_ttl(key, name);
+            side.add_to_cell(key, of, name, amount);
+            if of == Type::Hash {
+                side.keep_field_ttl(key, name, ttl);
             }
-            // An amount that is no decimal stands by itself.
-            let actor = side.moment.actor.filter(|_| amount.abs() > 1e-3);
-            let mut parts = vec![(*side.facts + 1, amount)];
-            for fact in side.cell(key, of, name) {
-                if let What::Increments(by @ Some(_), earlier) = fact.what
-                    && by == actor
-                {
-                    parts.extend(earlier);
-                    side.history.replaced.insert(fact.id);
-                }
-            }
-            side.make(key, of, name, What::Increments(actor, parts));
         });
+    }
+
+    fn add_to_cell(&mut self, key: &str, of: Type, name: &str, amount: f64) {
+        // A blind value has not seen the counter, so the count starts over from it.
+        if let Some(Sibling { text, fact: Some(fact) }) = self.siblings(key, of, name).into_iter().next()
+            && fact.value().unwrap().1 == How::Blind
+        {
+            if self.moment.is_blind {
+                return self.overwrite(key, of, name, &(number(&text).unwrap() + amount).to_string(), How::Plain);
+            }
+            self.overwrite(key, of, name, &text, How::Plain);
+        }
+        // An amount that is no decimal stands by itself.
+        let actor = self.moment.actor.filter(|_| amount.abs() > 1e-3);
+        let mut parts = vec![(*self.facts + 1, amount)];
+        for fact in self.cell(key, of, name) {
+            if let What::Increments(by @ Some(_), earlier) = fact.what
+                && by == actor
+            {
+                parts.extend(earlier);
+                self.history.replaced.insert(fact.id);
+            }
+        }
+        self.make(key, of, name, What::Increments(actor, parts));
     }
 }

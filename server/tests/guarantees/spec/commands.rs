@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use super::{Fact, How, Side, Type, What, number};
+use super::{Fact, How, Side, Type, What, database_prefix, in_other_database, number};
 
 /// A reply without its nesting, or the code of an error.
 pub(super) type Reply = Result<Vec<String>, &'static str>;
@@ -32,11 +32,6 @@ fn entry(id: &str) -> String {
 fn first_key<'w>(words: &[&'w str]) -> &'w str {
     let named = words.windows(2).find(|two| two[1].starts_with('{') || ["CREATE", "STREAMS"].contains(&two[0]));
     named.map_or(words[1], |two| two[1])
-}
-
-/// The name under which the replicas know a key of database 1.
-fn in_other_database(key: &str) -> String {
-    String::from_utf8_lossy(&replica::Namespace::new(1).unwrap().stored(key.as_bytes())).into_owned()
 }
 
 /// The cell of a stream that has its last id and its greatest deleted id.
@@ -70,6 +65,15 @@ impl Side<'_> {
             *self.history = before;
             vec![format!("-{code}")]
         })
+    }
+
+    /// As [`Self::reply`], after `SELECT 1`.
+    pub fn reply_in_database_1(&mut self, command: &str, given: &[String]) -> Vec<String> {
+        self.moment.stamps = self.moment.stamps.iter().map(|(key, at)| (in_other_database(key), *at)).collect();
+        self.history.swap_databases();
+        let reply = self.reply(command, given);
+        self.history.swap_databases();
+        reply
     }
 
     /// Does a node with no owner in reach hold the whole of what the command reads?
@@ -183,7 +187,7 @@ impl Side<'_> {
     fn execute(&mut self, words: &[&str], given: &[String]) -> Reply {
         let all = |side: &Self| -> BTreeSet<String> { side.history.facts.values().map(|it| it.key.clone()).collect() };
         let keys = |side: &Self| -> Vec<String> {
-            all(side).into_iter().filter(|key| !key.starts_with(&in_other_database(""))).collect()
+            all(side).into_iter().filter(|key| !key.starts_with(&database_prefix())).collect()
         };
         match *words {
             ["DEL" | "UNLINK", key] => (flag(self.exists(key)), self.delete(key)).0,
@@ -201,7 +205,7 @@ impl Side<'_> {
             ["PEXPIRETIME", key] if !self.exists(key) => one(-2),
             ["PEXPIRETIME", key] => self.ttl(key).map_or(one(-1), one),
             ["PERSIST", key] if !self.exists(key) || self.ttl(key).is_none() => one(0),
-            ["PERSIST", key] => (self.set_ttl(key, None), one(1)).1,
+            ["PERSIST", key] => (self.protect(key, None), self.set_ttl(key, None), one(1)).2,
             ["COPY", from, ..] if !self.exists(from) => one(0),
             ["COPY", from, to, "REPLACE"] => (self.copy(from, to), one(1)).1,
             ["RENAME" | "RENAMENX", from, _] if !self.exists(from) => Err("ERR"),
@@ -540,14 +544,14 @@ impl Side<'_> {
     }
 
     /// How far the group `g` has come on any side, and which entries it has read or skipped on any.
-    fn progress(&self, key: &str) -> Option<(String, BTreeSet<u32>)> {
+    pub(super) fn progress(&self, key: &str) -> Option<(String, BTreeSet<u32>)> {
         let each = self.cell(key, Type::Group, "g").into_iter();
         let each =
             each.filter_map(|it| if let What::Progress(last, read) = it.what { Some((last, read)) } else { None });
         each.reduce(|x, y| (x.0.max(y.0), &x.1 | &y.1))
     }
 
-    fn unread(&self, key: &str) -> Vec<Fact> {
+    pub(super) fn unread(&self, key: &str) -> Vec<Fact> {
         let read = self.progress(key).unwrap_or_default().1;
         self.visible(key)
             .into_iter()
@@ -555,7 +559,7 @@ impl Side<'_> {
             .collect()
     }
 
-    fn advance(&mut self, key: &str, last: String, read: BTreeSet<u32>) {
+    pub(super) fn advance(&mut self, key: &str, last: String, read: BTreeSet<u32>) {
         self.write(key, |side| {
             side.replace(side.cell(key, Type::Group, "g"));
             side.make(key, Type::Group, "g", What::Progress(last, read));

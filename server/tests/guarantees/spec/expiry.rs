@@ -1,18 +1,19 @@
 //! When facts expire, and which TTL a write keeps.
 
+use super::fields::{as_key, field_due_ms};
 use super::{Fact, Id, Side, Type, What};
 
 #[derive(Clone)]
 pub(super) struct Ttl {
     /// `None` is `PERSIST`.
-    ms: Option<u64>,
+    pub(super) ms: Option<u64>,
     /// The siblings of a string that it is for.
-    values: Vec<Id>,
-    scope: Scope,
+    pub(super) values: Vec<Id>,
+    pub(super) scope: Scope,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Scope {
+pub(super) enum Scope {
     /// Only its siblings.
     Values,
     /// Also all of the key that is no value of a string.
@@ -22,7 +23,7 @@ enum Scope {
 }
 
 impl Fact {
-    fn ttl(&self) -> Option<&Ttl> {
+    pub(super) fn ttl(&self) -> Option<&Ttl> {
         if let What::Ttl(ttl) = &self.what { Some(ttl) } else { None }
     }
 
@@ -49,7 +50,7 @@ fn ttl_named(live: &[Fact], names: &[Id]) -> Option<u64> {
     longest(live.iter().filter_map(Fact::ttl).filter(|ttl| ttl.values.iter().any(|id| names.contains(id))))
 }
 
-fn value_ttl(live: &[Fact], value: &Fact) -> Option<u64> {
+pub(super) fn value_ttl(live: &[Fact], value: &Fact) -> Option<u64> {
     ttl_named(live, &value.names())
 }
 
@@ -57,13 +58,13 @@ fn is_unused(ttl: &Ttl, live: &[Fact]) -> bool {
     ttl.scope == Scope::Values && live.iter().flat_map(Fact::names).all(|id| !ttl.values.contains(&id))
 }
 
-fn key_ttl(live: &[Fact]) -> Option<u64> {
+pub(super) fn key_ttl(live: &[Fact]) -> Option<u64> {
     let of = |scope| live.iter().filter_map(Fact::ttl).filter(move |ttl| ttl.scope == scope);
     longest(of(if of(Scope::Key).next().is_some() { Scope::Key } else { Scope::Kept }))
 }
 
 /// What was written before this time has expired: before the expiry time, or no later than its TTL was written.
-fn cutoff(live: &[Fact], now_ms: u64) -> u64 {
+pub(super) fn cutoff(live: &[Fact], now_ms: u64) -> u64 {
     let passed = key_ttl(live).filter(|ms| *ms <= now_ms);
     let each = live.iter().filter_map(|fact| match &fact.what {
         What::Expired(at) => Some(*at),
@@ -78,11 +79,11 @@ fn value_ttls(live: &[Fact]) -> impl Iterator<Item = Option<u64>> {
 }
 
 /// Has any expiry time of the key passed?
-fn has_passed(live: &[Fact], now_ms: u64) -> bool {
+pub(super) fn has_passed(live: &[Fact], now_ms: u64) -> bool {
     cutoff(live, now_ms) > 0 || value_ttls(live).flatten().any(|ms| ms <= now_ms)
 }
 
-fn has_expired(fact: &Fact, live: &[Fact], now_ms: u64) -> bool {
+pub(super) fn has_expired(fact: &Fact, live: &[Fact], now_ms: u64) -> bool {
     let is_living_base = |it: &Fact| it.is_string_value() && it.is_base() && !has_expired(it, live, now_ms);
     match fact.of {
         Type::Expiry => false,
@@ -95,7 +96,12 @@ fn has_expired(fact: &Fact, live: &[Fact], now_ms: u64) -> bool {
 impl Side<'_> {
     pub(super) fn visible(&self, key: &str) -> Vec<Fact> {
         let live = self.live(key);
-        live.iter().filter(|fact| !has_expired(fact, &live, self.moment.wall_ms)).cloned().collect()
+        let now_ms = self.moment.wall_ms;
+        let is_expired_field = |fact: &Fact| {
+            fact.of == Type::Hash
+                && has_expired(&Fact { of: Type::String, ..fact.clone() }, &as_key(&live, &fact.name), now_ms)
+        };
+        live.iter().filter(|fact| !has_expired(fact, &live, now_ms) && !is_expired_field(fact)).cloned().collect()
     }
 
     /// The expiry time that a key shows: of a string, the winner's.
@@ -153,7 +159,7 @@ impl Side<'_> {
             self.make_ttl(key, longest, values.iter().map(|fact| fact.id).collect(), Scope::Values);
         }
         // The TTL of a field is no data that could survive a removal.
-        if others.iter().any(|it| !matches!(it.what, What::FieldTtl(..))) {
+        if others.iter().any(|it| !matches!(it.what, What::OfField(_))) {
             self.keep_ttl(key, ttl);
         }
     }
@@ -189,6 +195,11 @@ impl Side<'_> {
             return;
         }
         self.history.replaced.extend(live.iter().filter(|it| has_expired(it, &live, now_ms)).map(|it| it.id));
+        // A key that is removed as a whole takes the TTLs of its fields along.
+        let mut data = live.iter().filter(|fact| fact.of < Type::Group).peekable();
+        if data.peek().is_some() && data.all(|it| has_expired(it, &live, now_ms)) && remembered_ms(&live).is_none() {
+            self.replace(live.iter().filter(|fact| matches!(fact.what, What::OfField(_))).cloned());
+        }
         if key_ttl(&live).is_some_and(|ms| ms <= now_ms) {
             self.end_key_ttls(key);
             if remembers {
@@ -211,16 +222,31 @@ impl Side<'_> {
     /// A node has removed what expired first of a key. Was that due by `until_ms`?
     pub fn sweep(&mut self, key: &str, until_ms: u64, all_were_heard: bool, only_forgets: bool) -> bool {
         let live = self.live(key);
-        let memories: Vec<_> = live.iter().filter(|fact| matches!(fact.what, What::Expired(_))).cloned().collect();
-        let remembered_ms = memories.iter().map(|fact| fact.at >> 16).max();
-        let due_ms = value_ttls(&live).chain([key_ttl(&live), remembered_ms]).flatten().min();
-        let Some(due_ms) = due_ms.filter(|due_ms| *due_ms <= until_ms) else {
+        let due_ms =
+            value_ttls(&live).chain([key_ttl(&live), remembered_ms(&live)]).chain(live.iter().map(field_due_ms));
+        let Some(due_ms) = due_ms.flatten().min().filter(|due_ms| *due_ms <= until_ms) else {
             // A node that removes a whole key writes its memory of an expiry again, which can outlast the original.
-            return only_forgets && memories.is_empty();
+            return only_forgets && remembered_ms(&live).is_none();
         };
         self.moment.wall_ms = due_ms;
-        self.expire(key, !all_were_heard);
-        self.replace(memories.into_iter().filter(|_| remembered_ms <= Some(due_ms)));
+        self.remove_due(key, all_were_heard);
         true
     }
+
+    /// Removes what has expired of a key and its fields, and forgets earlier expiries.
+    pub(super) fn remove_due(&mut self, key: &str, all_were_heard: bool) {
+        let (live, now_ms) = (self.live(key), self.moment.wall_ms);
+        self.expire_fields(key, !all_were_heard);
+        self.expire(key, !all_were_heard);
+        let is_due = |fact: &Fact| match fact.what {
+            What::Expired(_) => remembered_ms(&live) <= Some(now_ms),
+            _ => field_due_ms(fact).is_some_and(|ms| ms <= now_ms),
+        };
+        self.replace(live.iter().filter(|fact| is_due(fact)).cloned());
+    }
+}
+
+/// When the last memory of an expiry was written.
+fn remembered_ms(live: &[Fact]) -> Option<u64> {
+    live.iter().filter(|fact| matches!(fact.what, What::Expired(_))).map(|fact| fact.at >> 16).max()
 }
