@@ -5,7 +5,7 @@
 //! So in a cluster only a sweep or a write to that field removes it.
 
 use crdt::rules::{Label, number};
-use crdt::{Content, reading};
+use crdt::{Content, Hlc, reading};
 
 use crate::context::Context;
 use crate::error::StoreError;
@@ -136,8 +136,13 @@ impl Partition {
             self.put_over(txn, open, cell, (&Put::Expired, &[]), seen, writing);
         }
         if leaves_record {
-            let labels = vec![Label::FieldTtl(Some(writing.moment.at.millis())), Label::Expired(cutoff)];
-            self.put_field_labels(txn, open, self.load_cell(txn, open, id)?, (labels, Context::new()), writing);
+            let now = writing.moment.at;
+            let labels = vec![Label::FieldTtl(Some(now.millis())), Label::Expired(cutoff)];
+            // Release 0.2.0 takes the record for a TTL, which ends what was written up to the record's own time.
+            writing.moment.at = Hlc(now.0.saturating_sub(1));
+            let cell = self.load_cell(txn, open, id)?;
+            self.put_field_labels(txn, open, cell, (labels, Context::new()), writing);
+            writing.moment.at = now;
         }
         Ok(())
     }

@@ -18,7 +18,8 @@ pub(super) fn field_due_ms(fact: &Fact) -> Option<u64> {
     match &fact.what {
         What::OfField(what) => match &**what {
             What::Ttl(ttl) => ttl.ms,
-            _ => Some(fact.at >> 16),
+            // The record of an expiry is dated one tick before its write.
+            _ => Some((fact.at + 1) >> 16),
         },
         _ => None,
     }
