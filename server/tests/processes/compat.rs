@@ -1,8 +1,9 @@
-//! Data and nodes of the released commit 617f1f0 work with this one.
+//! Data, nodes and devices of earlier releases work with this one.
 //!
 //! `tests/released/617f1f0.tar.gz` is what [`write_all`] left when that commit's binary ran it. It is never written again:
-//! a later release adds an archive of its own (see `DOTTED_KEEP_DATA`).
+//! each release adds an archive of its own (see [`keep_data`]).
 
+mod release_0_2;
 mod upgrade;
 
 use std::path::{Path, PathBuf};
@@ -67,9 +68,41 @@ fn longest() -> String {
     "n".repeat(16 * 1024)
 }
 
-/// The binary of 617f1f0, which `cargo xtask long` builds.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Release {
+    V0_1,
+    V0_2,
+}
+
+impl Release {
+    fn commit(self) -> &'static str {
+        match self {
+            Self::V0_1 => "617f1f0",
+            Self::V0_2 => "9bbccc8",
+        }
+    }
+
+    /// A program of the release, which `cargo xtask long` builds.
+    fn program(self, name: &str) -> PathBuf {
+        let folder = std::env::var_os("DOTTED_RELEASES").expect("DOTTED_RELEASES names the folder of the builds");
+        Path::new(&folder).join(format!("{name}-{}", self.commit()))
+    }
+}
+
+/// The binary of the first release.
 fn released() -> PathBuf {
-    std::env::var_os("DOTTED_RELEASED").expect("DOTTED_RELEASED names the binary of 617f1f0").into()
+    Release::V0_1.program("dotted")
+}
+
+fn current() -> &'static Path {
+    Path::new(env!("CARGO_BIN_EXE_dotted"))
+}
+
+/// With `DOTTED_KEEP_DATA=FILE`, saves the data as an archive.
+fn keep_data(data: &Path) {
+    if let Some(archive) = std::env::var_os("DOTTED_KEEP_DATA") {
+        said(&Command::new("tar").arg("-czSf").arg(archive).arg("-C").arg(data).arg(".").output().expect("tar runs"));
+    }
 }
 
 fn serve(binary: &Path, data: &Path, more: &[&str]) -> Process {
@@ -156,7 +189,7 @@ fn write_all(binary: &Path, data: &Path) {
 }
 
 fn check_engines(data: &Path) {
-    let ours = Path::new(env!("CARGO_BIN_EXE_dotted"));
+    let ours = current();
     for engine in ["fjall", "redb"] {
         let mut node = serve(ours, &data.join(engine), &["--engine", engine]);
         let mut client = node.client();
@@ -172,7 +205,7 @@ fn check_engines(data: &Path) {
 
 fn check_all(data: &Path) {
     check_engines(data);
-    let nodes = cluster(Path::new(env!("CARGO_BIN_EXE_dotted")), data);
+    let nodes = cluster(current(), data);
     check(&mut nodes[0].client());
     for mut client in nodes.each_ref().map(Process::client) {
         assert_eq!(sibling_values(&client.run("DOT.GET split FIELD field")), ["right", "left"]);
@@ -184,16 +217,16 @@ fn check_all(data: &Path) {
 }
 
 /// Extracts the released data, or only the files that match these patterns.
-fn extract(data: &Path, patterns: &[&str]) {
-    let archive = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/released/617f1f0.tar.gz");
+fn extract(release: Release, data: &Path, patterns: &[&str]) {
+    let archive = format!("{}/tests/released/{}.tar.gz", env!("CARGO_MANIFEST_DIR"), release.commit());
     let mut tar = Command::new("tar");
-    said(&tar.args(["-xzf", archive, "-C"]).arg(data).args(patterns).output().expect("tar runs"));
+    said(&tar.args(["-xzf", &archive, "-C"]).arg(data).args(patterns).output().expect("tar runs"));
 }
 
 #[test]
 fn data_directories_and_a_backup_of_the_release_open_whole() {
     let data = tempfile::tempdir().unwrap();
-    extract(data.path(), &[]);
+    extract(Release::V0_1, data.path(), &[]);
     check_all(data.path());
 }
 
@@ -202,7 +235,7 @@ fn data_directories_and_a_backup_of_the_release_open_whole() {
 fn a_migration_that_stopped_between_its_steps_is_completed() {
     for has_reached_the_ledger in [false, true] {
         let data = tempfile::tempdir().unwrap();
-        extract(data.path(), &[]);
+        extract(Release::V0_1, data.path(), &[]);
         for (name, kind, records) in
             [("fjall", EngineKind::Fjall, "records"), ("redb", EngineKind::Redb, "records.redb")]
         {
@@ -226,7 +259,7 @@ fn a_migration_that_stopped_between_its_steps_is_completed() {
 fn a_migration_that_is_killed_at_any_time_loses_nothing() {
     for delay_ms in (0..40).map(|step| step * step / 4 + step) {
         let data = tempfile::tempdir().unwrap();
-        extract(data.path(), &["./fjall", "./redb"]);
+        extract(Release::V0_1, data.path(), &["./fjall", "./redb"]);
         for engine in ["fjall", "redb"] {
             let mut command = Command::new(env!("CARGO_BIN_EXE_dotted"));
             command
@@ -242,7 +275,7 @@ fn a_migration_that_is_killed_at_any_time_loses_nothing() {
 
 /// It cannot read the log, and must not serve the checkpoint without it.
 #[test]
-#[ignore = "needs a build of 617f1f0"]
+#[ignore = "needs the builds of the releases"]
 fn the_released_binary_refuses_a_migrated_directory_and_leaves_it_whole() {
     let data = tempfile::tempdir().unwrap();
     let mut node = Process::serve(data.path(), &[]);
@@ -254,23 +287,11 @@ fn the_released_binary_refuses_a_migrated_directory_and_leaves_it_whole() {
     assert_eq!(Process::serve(data.path(), &["--when-damaged", "refuse"]).client().run("GET cart"), "milk");
 }
 
-/// With `DOTTED_KEEP_DATA=FILE` the data is also saved as an archive.
 #[test]
-#[ignore = "needs a build of 617f1f0"]
+#[ignore = "needs the builds of the releases"]
 fn data_that_the_released_binary_writes_now_opens_whole() {
     let data = tempfile::tempdir().unwrap();
     write_all(&released(), data.path());
-    if let Some(archive) = std::env::var_os("DOTTED_KEEP_DATA") {
-        said(
-            &Command::new("tar")
-                .arg("-czSf")
-                .arg(archive)
-                .arg("-C")
-                .arg(data.path())
-                .arg(".")
-                .output()
-                .expect("tar runs"),
-        );
-    }
+    keep_data(data.path());
     check_all(data.path());
 }

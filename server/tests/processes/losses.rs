@@ -4,7 +4,7 @@ use std::path::Path;
 
 use crate::damage::{damage, records_file};
 use crate::dashboard::metric;
-use crate::support::{Process, dotted, refused, said, three_nodes, until_well};
+use crate::support::{Process, dotted, refused, said, three_free_ports, three_nodes, until_well};
 
 const HTTP: [&str; 2] = ["--http", "127.0.0.1:0"];
 
@@ -66,12 +66,14 @@ fn damage_in_a_cluster_is_a_loss_only_if_no_peer_has_the_writes() {
 fn the_replacement_of_a_node_that_had_the_only_copy_reports_the_loss() {
     let data = tempfile::tempdir().unwrap();
     let a = Process::serve(&data.path().join("a"), &["--name", "a", "--replicas", "1"]);
-    let join = |name: &str| Process::serve(&data.path().join(name), &["--name", name, "--join", &a.peer_address()]);
+    let listen = format!("127.0.0.1:{}", three_free_ports());
+    let join = |name: &str| {
+        Process::serve(&data.path().join(name), &["--name", name, "--listen", &listen, "--join", &a.peer_address()])
+    };
     let mut b = join("b");
     until_well(&[&a, &b]);
     b.kill();
     a.client().until("DOT.LAYOUT SHOW", |shown| shown.matches("alive\n1").count() == 1);
-    let c = Process::serve(&data.path().join("c"), &["--name", "c", "--join", &a.peer_address()]);
-    dotted(&["replace", "b", "c", "--yes", "--no-wait", "--node", &a.address]);
+    let c = join("c");
     c.client().until("DOT.LOSS LIST", |losses| losses.contains("the replaced node b"));
 }

@@ -1,13 +1,14 @@
-//! The byte formats of `causal` and `crdt` at the released commit 617f1f0.
+//! The byte formats of the releases 617f1f0 and 9bbccc8.
 //!
-//! Each crate's format test decodes every vector of its `format/vectors.json`, and encodes it to the same bytes. This
-//! test holds that no vector of the release has been changed or dropped from there.
+//! The format tests of `causal` and `crdt` decode every vector in their `format` folders, and encode it to the same bytes.
+//! This test holds that no vector of a release has been changed or dropped from there. 9bbccc8 added only those of apps.
 
 #[test]
 fn every_released_vector_is_still_tested() {
     let files = [
         (include_str!("../../released/617f1f0-causal.json"), include_str!("../../../causal/format/vectors.json")),
         (include_str!("../../released/617f1f0-crdt.json"), include_str!("../../../crdt/format/vectors.json")),
+        (include_str!("../../released/9bbccc8-apps.txt"), include_str!("../../../crdt/format/app-vectors.txt")),
     ];
     for (released, current) in files {
         let vectors = released.lines().map(|line| line.trim_end_matches(','));

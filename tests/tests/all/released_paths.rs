@@ -2,6 +2,8 @@
 //! paths may be added to it, and none removed. Methods, fields and variants are in `tests/src/released_members.md`.
 #![expect(unused_imports, reason = "naming them is the test")]
 
+mod release_0_2;
+
 mod causal_paths {
     use causal::{
         Actor, ActorBytes, CausalContext, Causality, DecodeError, Dot, DotFun, DoubleSpentDot, Dvv, DvvSet, EventSet,

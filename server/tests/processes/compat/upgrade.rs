@@ -1,4 +1,4 @@
-//! A rolling upgrade from 617f1f0, while clients write through every node.
+//! A rolling upgrade from each earlier release, while clients write through every node.
 
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::net::TcpStream;
@@ -6,7 +6,7 @@ use std::path::Path;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
 use std::time::Duration;
 
-use super::{released, serve, stop};
+use super::{Release, current, released, serve, stop};
 use crate::support::{PATIENCE, Process, dotted, refused, request, three_free_ports, until_well};
 
 /// The writes of one client: a string, a member, an element, a script's field and an increment for each number.
@@ -60,8 +60,19 @@ impl Drop for Over<'_> {
 }
 
 #[test]
-#[ignore = "needs a build of 617f1f0"]
-fn a_rolling_upgrade_under_load_loses_no_acknowledged_write() {
+#[ignore = "needs the builds of the releases"]
+fn a_rolling_upgrade_from_0_1_loses_no_acknowledged_write() {
+    upgrade_under_load(Release::V0_1);
+}
+
+#[test]
+#[ignore = "needs the builds of the releases"]
+fn a_rolling_upgrade_from_0_2_loses_no_acknowledged_write() {
+    upgrade_under_load(Release::V0_2);
+}
+
+#[expect(clippy::unwrap_used, reason = "a test fails where it unwraps")]
+fn upgrade_under_load(release: Release) {
     let (data, first) = (tempfile::tempdir().unwrap(), three_free_ports());
     let start = |binary: &Path, port: u16| {
         let (listen, join) = (format!("127.0.0.1:{port}"), format!("127.0.0.1:{}", first + 10_000));
@@ -69,7 +80,7 @@ fn a_rolling_upgrade_under_load_loses_no_acknowledged_write() {
         serve(binary, &data.path().join(port.to_string()), &flags[..if port == first { 2 } else { 4 }])
     };
     let ports = [first, first + 1, first + 2];
-    let mut nodes = ports.map(|port| start(&released(), port));
+    let mut nodes = ports.map(|port| start(&release.program("dotted"), port));
     until_well(&nodes.each_ref());
     let (progress, is_over, long) = (ports.map(|_| AtomicUsize::new(0)), AtomicBool::new(false), "m".repeat(100_000));
     let written = std::thread::scope(|scope| {
@@ -79,13 +90,13 @@ fn a_rolling_upgrade_under_load_loses_no_acknowledged_write() {
             for (node, count) in nodes.iter().zip(progress) {
                 let mut client = node.client();
                 client.until("DOT.LAYOUT SHOW", |shown| shown.matches("alive\n1").count() == 3);
-                let wanted = count.load(Relaxed) + 30;
+                let wanted = count.load(Relaxed) + 15;
                 client.until("PING", |_| count.load(Relaxed) >= wanted);
             }
         };
         for at in 0..3 {
             until_all_have_written(&nodes);
-            if at > 0 {
+            if at > 0 && release == Release::V0_1 {
                 let reply = nodes[0].client().call(&["SADD", "long", &long]);
                 assert!(reply.ends_with("upgrade it first"), "{reply}");
                 let backup = data.path().join("backup");
@@ -100,7 +111,7 @@ fn a_rolling_upgrade_under_load_loses_no_acknowledged_write() {
                 assert!(backup.exists() && why.contains("--accept-losses"), "{why}");
             }
             stop(&mut nodes[at]);
-            nodes[at] = start(Path::new(env!("CARGO_BIN_EXE_dotted")), ports[at]);
+            nodes[at] = start(current(), ports[at]);
         }
         until_all_have_written(&nodes);
         drop(over);
@@ -127,7 +138,7 @@ fn a_rolling_upgrade_under_load_loses_no_acknowledged_write() {
 }
 
 #[test]
-#[ignore = "needs a build of 617f1f0"]
+#[ignore = "needs the builds of the releases"]
 fn a_ttl_of_this_release_outlasts_an_append_by_the_earlier_one() {
     let data = tempfile::tempdir().unwrap();
     let old = serve(&released(), &data.path().join("old"), &["--name", "old"]);
@@ -145,7 +156,7 @@ fn a_ttl_of_this_release_outlasts_an_append_by_the_earlier_one() {
 }
 
 #[test]
-#[ignore = "needs a build of 617f1f0"]
+#[ignore = "needs the builds of the releases"]
 fn what_the_earlier_release_cannot_store_is_refused_while_it_is_a_member() {
     let data = tempfile::tempdir().unwrap();
     let old = serve(&released(), &data.path().join("old"), &["--name", "old"]);
@@ -163,4 +174,34 @@ fn what_the_earlier_release_cannot_store_is_refused_while_it_is_a_member() {
         assert!(at_new.run(command).ends_with("upgrade it first"), "{command}");
     }
     assert_eq!(at_new.run_all("DBSIZE; FLUSHDB; DBSIZE"), "30; OK; 0");
+}
+
+#[test]
+#[ignore = "needs the builds of the releases"]
+fn field_ttls_documents_and_databases_read_the_same_at_a_node_of_0_2() {
+    let data = tempfile::tempdir().unwrap();
+    let old = serve(&Release::V0_2.program("dotted"), &data.path().join("old"), &["--name", "old"]);
+    let new = Process::serve(&data.path().join("new"), &["--name", "new", "--join", &old.peer_address()]);
+    until_well(&[&old, &new]);
+    let mut clients = [old.client(), new.client()];
+    clients.iter_mut().for_each(|client| assert_eq!(client.run_all("SELECT 2; DOT.WITH W 2"), "OK; OK"));
+    for n in 0..30 {
+        let writes = format!(
+            "HINCRBY h{n} kept 1; HEXPIREAT h{n} 4102444800 FIELDS 1 kept; HINCRBY h{n} kept 1; \
+             HSETEX h{n} PX 1 FIELDS 1 renewed 5; JSON.SET j{n} $ [1]; HINCRBY h{n} renewed 1"
+        );
+        let (before, last) = writes.rsplit_once("; ").unwrap();
+        clients[n % 2].run_all(before);
+        std::thread::sleep(Duration::from_millis(5));
+        assert_eq!(clients[n % 2].run(last), "1");
+    }
+    // Each node coordinates every key once it is alone.
+    for (client, name) in clients.iter_mut().zip(["old", "new"]) {
+        client.run(&format!("DOT.FAULT CUT {name}"));
+        client.until("DOT.LAYOUT SHOW", |shown| shown.matches("alive\n1").count() == 1);
+        for n in 0..30 {
+            let reads = format!("HGETALL h{n}; HEXPIRETIME h{n} FIELDS 2 kept renewed; JSON.GET j{n}");
+            assert_eq!(client.run_all(&reads), "kept 2 renewed 1; 4102444800 -1; [1]", "at {name}");
+        }
+    }
 }

@@ -1,0 +1,124 @@
+//! What release 0.2.0 added: the write-ahead log, databases, field TTLs, documents, devices and durable replicas.
+//!
+//! `tests/released/9bbccc8.tar.gz` is what [`write_all`] left when that commit's programs ran it.
+
+#[path = "../../released/device.rs"]
+mod device;
+
+use std::path::Path;
+use std::process::Command;
+
+use client::crdt::prelude::*;
+use client::json;
+
+use super::{Release, check, cluster, current, extract, keep_data, serve, stop, write};
+use crate::devices::{HTTP, url};
+use crate::support::{Client, Process, dotted, in_memory, said, until_well};
+
+const RELEASE: Release = Release::V0_2;
+
+const WRITES: &str = "HSET session token t user ann; HEXPIREAT session 4102444800 FIELDS 1 token; HINCRBY session hits 2; \
+                      HEXPIREAT session 4102444801 FIELDS 1 hits; JSON.SET settings $ {\"theme\":[1,\"dark\"]}; \
+                      XADD emptied 7-1 f v; XDEL emptied 7-1; SELECT 5; SET text five; SELECT 0";
+const READS: &str = "HEXPIRETIME session FIELDS 3 token hits user; JSON.GET settings; TYPE emptied; \
+                     SELECT 5; GET text; SELECT 0";
+const REPLIES: &str = "4102444800 4102444801 -1; {\"theme\":[1,\"dark\"]}; stream; OK; five; OK";
+
+fn write_both(client: &mut Client) {
+    write(client);
+    assert!(!client.run_all(WRITES).contains("ERR"));
+}
+
+fn check_both(client: &mut Client) {
+    check(client);
+    assert_eq!(client.run_all(READS), REPLIES);
+}
+
+/// Runs the device as the release built it, and returns its document.
+fn run_released_device(directory: &Path, node: &Process, name: &str) -> client::Value {
+    let output = Command::new(RELEASE.program("device")).arg(directory).args([&url(node), name]).output();
+    serde_json::from_str(&said(&output.expect("it runs"))).expect("it prints JSON")
+}
+
+/// Writes a directory of each engine that ends in a log, a device's directory, those of a cluster, and a backup.
+fn write_all(data: &Path) {
+    let binary = RELEASE.program("dotted");
+    for engine in ["fjall", "redb"] {
+        let start = || serve(&binary, &data.join(engine), &[&HTTP[..], &["--engine", engine]].concat());
+        let mut node = start();
+        write_both(&mut node.client());
+        stop(&mut node);
+        let mut node = start();
+        if engine == "fjall" {
+            run_released_device(&data.join("device"), &node, "old");
+        }
+        node.client().run("SET last word");
+        node.kill();
+    }
+    let mut nodes = cluster(&binary, data);
+    write_both(&mut nodes[1].client());
+    until_well(&nodes.each_ref());
+    let mut backup = Command::new(&binary);
+    said(&backup.args(["backup", "--node", &nodes[2].address]).arg(data.join("backup")).output().expect("it runs"));
+    nodes.iter_mut().for_each(Process::kill);
+}
+
+fn check_all(data: &Path) {
+    for engine in ["fjall", "redb"] {
+        let node = serve(current(), &data.join(engine), &[&HTTP[..], &["--engine", engine]].concat());
+        check_both(&mut node.client());
+        assert_eq!(node.client().run_all("GET last; DOT.LOSS LIST"), "word; ");
+        if engine == "fjall" {
+            // The count includes the edit that the release had not uploaded.
+            let document = device::edit_document(&data.join("device"), &url(&node), "new").expect("it syncs");
+            assert_eq!(document, json!({"count": 22, "new": "é🦀", "old": "é🦀"}));
+            assert_eq!(node.client().run("JSON.GET list count"), "12");
+        }
+    }
+    check_replicas(&data.join("device"));
+    check_both(&mut cluster(current(), data)[0].client());
+    let restored = in_memory(&[]);
+    said(&dotted(&["restore", data.join("backup").to_str().expect("a path"), "--node", &restored.address]));
+    check_both(&mut restored.client());
+}
+
+fn check_replicas(directory: &Path) {
+    let names = |tags: &device::Tags| tags.iter().map(|(key, set)| (key.clone(), set.len())).collect::<Vec<_>>();
+    let expected = |counts: [usize; 3]| ["laptop", "phone", "unsynced"].map(str::to_owned).into_iter().zip(counts);
+    let saved = std::fs::read(directory.join("saved")).expect("the state was saved");
+    let saved = client::crdt::State::<device::Tags>::load(&saved).expect("it loads");
+    assert_eq!(Durable::<device::Tags>::open(directory.join("phone")).expect("it opens").state(), &saved);
+    device::edit_replicas(directory, "new").expect("they sync");
+    let laptop = Durable::<device::Tags>::open(directory.join("laptop")).expect("it opens");
+    assert!(names(&laptop).into_iter().eq(expected([2, 2, 1])));
+}
+
+#[test]
+fn data_of_nodes_devices_and_durable_replicas_opens_whole() {
+    let data = tempfile::tempdir().unwrap();
+    extract(RELEASE, data.path(), &[]);
+    check_all(data.path());
+}
+
+#[test]
+#[ignore = "needs the builds of the releases"]
+fn data_that_the_released_programs_write_now_opens_whole() {
+    let data = tempfile::tempdir().unwrap();
+    write_all(data.path());
+    keep_data(data.path());
+    check_all(data.path());
+}
+
+#[test]
+#[ignore = "needs the builds of the releases"]
+fn devices_and_nodes_of_both_releases_sync_with_each_other() {
+    for binary in [current(), &RELEASE.program("dotted")] {
+        let data = tempfile::tempdir().unwrap();
+        let node = serve(binary, &data.path().join("node"), &HTTP);
+        let [old, new] = ["old", "new"].map(|name| data.path().join(name));
+        run_released_device(&old, &node, "first");
+        device::edit_document(&new, &url(&node), "second").unwrap();
+        let document = run_released_device(&old, &node, "third");
+        assert_eq!(document, json!({"count": 23, "first": "é🦀", "second": "é🦀", "third": "é🦀"}));
+    }
+}
