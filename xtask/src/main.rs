@@ -2,6 +2,7 @@
 
 mod js;
 mod package;
+mod releases;
 mod shell;
 mod tools;
 
@@ -16,7 +17,9 @@ const USAGE: &str = "usage: cargo xtask TASK
   js             build the npm package in js/dist, and pack it into target/npm
   package        build the dotted-* packages in target/packages, without publishing them
   outside        build an app and install the server outside the checkout, from those packages and from git
-  long [FILTER]  run the long tier of tests, or those of its #[ignore] tests whose names contain FILTER";
+  long [FILTER]  run the long tier of tests, or the #[ignore] tests whose names contain FILTER
+  exhaustive [models|simulator|fuzz]
+                 run the exhaustive tier, or one part of it";
 
 /// The simulator's runs: about a thousand seeds of 60 virtual seconds, and a hundred near the limits of lengths.
 const SIMULATIONS: [&str; 11] = [
@@ -33,6 +36,9 @@ const SIMULATIONS: [&str; 11] = [
     "--seeds 100 --limits --calm 30",
 ];
 
+/// The tests that explore a model exhaustively have this in their names.
+const MODELS: &str = "models::";
+
 /// The flags of the quick tier, so that nothing is built twice.
 const TEST: &str = "cargo test --workspace --all-features --no-fail-fast --tests --";
 
@@ -40,15 +46,26 @@ fn main() -> ExitCode {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
     let outcome = match arguments.iter().map(String::as_str).collect::<Vec<_>>()[..] {
         ["lint"] => lint(),
-        ["install"] => tools::install_linters().and_then(|()| tools::install_for_tests()),
+        ["install"] => install(),
         ["js"] => js::build(),
         ["package"] => package::package(),
         ["outside"] => package::try_outside(),
         ["long"] => long(),
-        ["long", filter] if !filter.starts_with('-') => ignored_tests(filter),
+        ["long", filter] if !filter.starts_with('-') => ignored_tests(&[filter]),
+        ["exhaustive"] => models().and_then(|()| simulate()).and_then(|()| fuzz()),
+        ["exhaustive", "models"] => models(),
+        ["exhaustive", "simulator"] => simulate(),
+        ["exhaustive", "fuzz"] => fuzz(),
         _ => Err(USAGE.into()),
     };
     outcome.inspect_err(|why| eprintln!("{why}")).map_or(ExitCode::FAILURE, |()| ExitCode::SUCCESS)
+}
+
+fn install() -> Outcome {
+    tools::install_linters()?;
+    tools::install_for_tests()?;
+    tools::wasm_toolchain()?;
+    releases::build()
 }
 
 fn lint() -> Outcome {
@@ -68,21 +85,33 @@ fn lint() -> Outcome {
     run(&mut command("rubocop --lint --disable-pending-cops server/tests"))
 }
 
-fn ignored_tests(filter: &str) -> Outcome {
+fn ignored_tests(filters: &[&str]) -> Outcome {
     tools::install_for_tests()?;
     js::build()?;
-    run(command(TEST).args(["--ignored", filter]).env("DOTTED_RELEASED", tools::released_binary()))
+    releases::build()?;
+    run(command(TEST).arg("--ignored").args(filters).env("DOTTED_RELEASES", releases::folder()))
 }
 
 fn long() -> Outcome {
-    ignored_tests("")?;
-    package::try_outside()?;
-    // The quick tier runs these too, for a shorter time.
-    run(command(TEST)
-        .args(["mutated_bytes_are_refused", "no_flipped_bit", "every_reply_is", "no_edit_of_a_device"])
-        .env("DOTTED_SEEDS", "10000")
-        .env("DOTTED_FUZZ_SECONDS", "30")
-        .env("DOTTED_FLIPS", "1000"))?;
+    ignored_tests(&["--skip", MODELS])?;
+    package::package()
+}
+
+fn models() -> Outcome {
+    run(command(TEST).args(["--ignored", MODELS]))
+}
+
+fn simulate() -> Outcome {
     let simulate = "cargo run --quiet --release -p dotted-tests --bin simulate --";
     SIMULATIONS.iter().try_for_each(|flags| run(&mut command(&format!("{simulate} {flags}"))))
+}
+
+/// Runs the randomized tests of the quick tier for longer.
+fn fuzz() -> Outcome {
+    let tests =
+        ["mutated_bytes_are_refused", "no_flipped_bit", "every_reply_is", "no_edit_of_a_device", "a_deletion_ends"];
+    let settings =
+        [("DOTTED_SEEDS", "10000"), ("DOTTED_FUZZ_SECONDS", "30"), ("DOTTED_FLIPS", "1000"), ("DOTTED_STEPS", "5")];
+    run(command(TEST).args(tests).envs(settings))?;
+    run(command("cargo test -p crdt --all-features --tests -- --include-ignored").env("CRDT_LAWS_STEPS", "4"))
 }

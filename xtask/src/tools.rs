@@ -5,9 +5,6 @@ use std::path::PathBuf;
 
 use crate::shell::{Outcome, command, in_root, run, succeeds};
 
-/// The commit whose data and nodes every later one must work with.
-const RELEASE: &str = "617f1f0";
-
 /// Installs the linters of the scripts.
 pub(crate) fn install_linters() -> Outcome {
     apt(&[("python3 --version", "python3"), ("npm --version", "npm"), ("rubocop --version", "rubocop")])?;
@@ -15,7 +12,7 @@ pub(crate) fn install_linters() -> Outcome {
     pip("ruff mypy")
 }
 
-/// Installs what the `#[ignore]` tests need, and builds the released commit.
+/// Installs what the `#[ignore]` tests need.
 pub(crate) fn install_for_tests() -> Outcome {
     apt(&[
         ("redis-server --version", "redis-server"),
@@ -31,7 +28,7 @@ pub(crate) fn install_for_tests() -> Outcome {
             .arg(in_root("target/tools/valkey")))
         .map_err(|why| format!("{why}\nInstall micromamba, or put valkey-server 9 on the PATH."))?;
     }
-    build_release()
+    Ok(())
 }
 
 /// Installs a Rust that builds WebAssembly, and returns the directory of its programs.
@@ -72,25 +69,4 @@ fn npm(packages: &[&str]) -> Outcome {
     }
     std::fs::create_dir_all(in_root("target/tools"))?;
     run(command("npm install --silent --no-audit --no-fund --prefix target/tools").args(packages))
-}
-
-/// The binary of the released commit.
-pub(crate) fn released_binary() -> PathBuf {
-    in_root("target/tools").join(format!("dotted-{RELEASE}"))
-}
-
-/// Builds the released commit, without optimization: it runs for seconds.
-fn build_release() -> Outcome {
-    if released_binary().exists() {
-        return Ok(());
-    }
-    let source = in_root("target/tools/released");
-    std::fs::create_dir_all(&source)?;
-    run(command("git archive --output target/tools/released/source.tar").arg(RELEASE))?;
-    run(command("tar -xf source.tar").current_dir(&source))?;
-    let settings = [("OPT_LEVEL", "0"), ("LTO", "off"), ("DEBUG", "false"), ("CODEGEN_UNITS", "4")];
-    let settings = settings.map(|(name, value)| (format!("CARGO_PROFILE_RELEASE_{name}"), value));
-    run(command("cargo build --quiet --release --locked --target-dir target").envs(settings).current_dir(&source))?;
-    std::fs::rename(source.join("target/release/dotted"), released_binary())?;
-    Ok(std::fs::remove_dir_all(source)?)
 }

@@ -173,6 +173,7 @@ fn zones_keep_every_invariant_with_local_requests() {
 }
 
 #[test]
+#[ignore = "long: a hundred nodes"]
 fn an_idle_node_of_a_hundred_talks_only_to_the_peers_that_share_its_partitions() {
     let mut cluster = simulator::traffic::Idle::new(100);
     let traffic = cluster.measure(5);
