@@ -2,6 +2,7 @@
 
 use std::cell::Cell;
 use std::cmp::Ordering;
+use std::ops::Bound::{Included, Unbounded};
 use std::ops::{Bound, ControlFlow};
 
 use crate::error::StoreError;
@@ -20,8 +21,6 @@ pub(crate) struct Txn<'s> {
     /// Whether a read has failed for that reason.
     is_exhausted: Cell<bool>,
 }
-
-const MOST_REMOVED_PREFIXES: usize = 64;
 
 /// A key and its previous edit, if any.
 type Replaced = (Vec<u8>, Option<Option<Vec<u8>>>);
@@ -58,18 +57,38 @@ impl<'s> Txn<'s> {
         self.budget.set(self.budget.get().saturating_sub(1));
     }
 
-    /// Returns the prefixes that it has removed.
-    fn removed(&self) -> impl Iterator<Item = &[u8]> {
-        self.edits.keys().map_while(|key| removed_prefix(key))
+    fn has_removed_prefixes(&self) -> bool {
+        self.edits.first_key_value().is_some_and(|(key, _)| removed_prefix(key).is_some())
     }
 
+    /// Returns whether it has removed a prefix of this key. O(log n), because a flush removes thousands.
     fn hides(&self, key: &[u8]) -> bool {
-        self.removed().any(|prefix| key.starts_with(prefix))
+        if !self.has_removed_prefixes() {
+            return false;
+        }
+        let mut wanted = [PREFIX_REMOVAL, key].concat();
+        while let Some((before, _)) = self.edits.range::<[u8], _>((Unbounded, Included(&wanted[..]))).next_back() {
+            if wanted.starts_with(before) {
+                return true;
+            }
+            // Any prefix of the key sorts before this one, and so is a prefix of both.
+            wanted.truncate(wanted.iter().zip(before).take_while(|(own, other)| own == other).count());
+        }
+        false
     }
 
-    /// See [`Store::removes_prefix`]. Each removal slows the transaction's reads, so it takes only a few.
+    /// Returns whether it has removed a prefix that starts with this one.
+    fn hides_part_of(&self, prefix: &[u8]) -> bool {
+        self.has_removed_prefixes() && {
+            let wanted = [PREFIX_REMOVAL, prefix].concat();
+            let next = self.edits.range::<[u8], _>((Included(&wanted[..]), Unbounded)).next();
+            next.is_some_and(|(key, _)| key.starts_with(&wanted))
+        }
+    }
+
+    /// See [`Store::removes_prefix`].
     pub(crate) fn removes_prefix(&self, prefix: &[u8], records: u64) -> bool {
-        self.store.removes_prefix(prefix, records) && self.removed().nth(MOST_REMOVED_PREFIXES).is_none()
+        self.store.removes_prefix(prefix, records)
     }
 
     /// Removes all records with a prefix. The store must accept that.
@@ -91,12 +110,12 @@ impl<'s> Txn<'s> {
             self.spend();
             if self.expect(1).is_ok() { visit(key, value) } else { ControlFlow::Break(()) }
         };
-        merge_scan(own, order, &mut counted, |visit| match self.removed().next() {
-            None => below(visit),
-            Some(_) if self.hides(prefix) => Ok(()),
-            Some(_) => {
+        merge_scan(own, order, &mut counted, |visit| match () {
+            () if self.hides(prefix) => Ok(()),
+            () if self.hides_part_of(prefix) => {
                 below(&mut |key, value| if self.hides(key) { ControlFlow::Continue(()) } else { visit(key, value) })
             }
+            () => below(visit),
         })?;
         self.expect(0)
     }
@@ -214,6 +233,18 @@ impl<'s> Txn<'s> {
 mod tests {
     use crate::store::{Batch, BatchSeq, MemoryStore, Txn};
     use std::ops::ControlFlow;
+
+    #[test]
+    fn a_key_is_hidden_exactly_if_one_of_many_removed_prefixes_matches() {
+        let (store, mut rng) = (MemoryStore::new(), fastrand::Rng::with_seed(1));
+        let mut name = |length| (0..rng.usize(length)).map(|_| rng.u8(1..4)).collect::<Vec<u8>>();
+        let prefixes: Vec<_> = (0..200).map(|_| name(5..9)).collect();
+        let mut txn = Txn::new(&store, super::Edits::new());
+        prefixes.iter().for_each(|prefix| txn.remove_prefix(prefix));
+        for key in (0..5_000).map(|_| name(0..11)) {
+            assert_eq!(txn.hides(&key), prefixes.iter().any(|prefix| key.starts_with(prefix)), "{key:?}");
+        }
+    }
 
     #[test]
     fn what_was_done_since_a_mark_can_be_taken_back() {
