@@ -7,10 +7,11 @@ use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 
 use crdt::rules::{Label, number};
-use crdt::{Content, reading};
+use crdt::{Content, Decimal, reading};
 
 use crate::context::Context;
 use crate::error::StoreError;
+use crate::id::{Dot, Entry};
 use crate::message::Change;
 use crate::model::place::{CellId, CellKind};
 use crate::operation::{Failure, Read, Write};
@@ -169,6 +170,9 @@ impl Partition {
     }
 
     /// Replaces what a cell shows with the same under new dots. Each sibling keeps its time, its merge rule and its TTL.
+    ///
+    /// Only its actor can write a run of increments again, so those of other actors become part of the value. This actor's
+    /// run goes on: it then still adds to the value that a concurrent rewrite leaves.
     pub(super) fn rewrite_cell(
         &mut self,
         txn: &mut Txn<'_>,
@@ -186,8 +190,13 @@ impl Partition {
             self.put(txn, open, cell, &Put::Member, writing);
             return Ok(());
         }
-        let (shown, now) = (&shown.live, writing.moment.at);
-        let replaced = cell.state.live.iter().filter(|(dot, entry)| !is_expiry_record(dot, entry));
+        let now = writing.moment.at;
+        let field_ms = shown.field_deadline_ms(writing.now_ms()).filter(|_| id.kind == CellKind::Field);
+        let is_own_run = |dot: &Dot, entry: &Entry| dot.actor == self.me && matches!(entry.content, Content::Tally(_));
+        let run_at = shown.live.iter().filter(|(dot, entry)| is_own_run(dot, entry)).map(|(_, entry)| entry.at).max();
+        shown.live.retain(|dot, entry| !is_own_run(dot, entry));
+        let shown = &shown.live;
+        let replaced = cell.state.live.iter().filter(|(dot, it)| !is_expiry_record(dot, it) && !is_own_run(dot, it));
         let seen: Context = replaced.map(|(dot, _)| *dot).collect();
         let counted_at = shown.iter().filter(|(dot, it)| number::is_increment(dot, it)).map(|(_, it)| it.at).max();
         let field_ttls = Ttls::of_field(shown);
@@ -205,10 +214,27 @@ impl Partition {
             self.change_open(txn, open, &mut cell, content, seen.clone(), writing);
             expiring.extend(field_ttls.as_ref().and_then(|it| it.sibling_ms(shown, sibling.dot)).map(|ms| (dot, ms)));
         }
+        if let Some(at) = run_at
+            && let Some((tally, replaced)) =
+                reading::tallies(&cell.state.live).increment(&self.mint(), Decimal::default())
+        {
+            writing.moment.at = at;
+            self.change_open(
+                txn,
+                open,
+                &mut cell,
+                Some(Content::Tally(tally)),
+                replaced.into_iter().collect(),
+                writing,
+            );
+        }
         writing.moment.at = now;
         self.store_cell(txn, open, cell);
         for (dot, ms) in expiring {
             self.set_ttl_of_values(txn, open, self.load_cell(txn, open, id.clone())?, (&[dot], ms), writing);
+        }
+        if run_at.is_some() && field_ms.is_some() {
+            self.keep_field_ttl(txn, open, (id, field_ms), writing)?;
         }
         Ok(())
     }

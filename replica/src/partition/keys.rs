@@ -386,7 +386,7 @@ impl<'a, 's> Keys<'a, 's> {
     }
 
     /// Writes what a key shows again under new dots, so that it survives a concurrent removal. Values keep their times,
-    /// so a concurrent overwrite still shows, and a counter becomes its current value. O(cells).
+    /// so a concurrent overwrite still shows, and the increments of other actors become part of a counter's value. O(cells).
     ///
     /// # Errors
     /// As [`Keys::write`].

@@ -49,8 +49,25 @@ impl Side<'_> {
         });
     }
 
-    /// Replaces a cell with its siblings. Each keeps its time and its TTL, and a counter becomes its value.
+    /// Replaces a cell with its siblings. Each keeps its time and its TTL. The increments of other actors become part of the
+    /// value, and those of this actor are written again.
     fn rewrite(&mut self, key: &str, of: Type, name: &str) {
+        let is_own = |fact: &Fact| matches!(fact.what, What::Increments(by, _) if by == self.moment.actor);
+        let (own, ttl) = (self.cell(key, of, name).into_iter().find(is_own), self.field_ttl(key, name));
+        self.history.replaced.extend(own.iter().map(|fact| fact.id));
+        if !self.cell(key, of, name).is_empty() {
+            self.rewrite_values(key, of, name);
+        }
+        if let Some(Fact { what, at, .. }) = own {
+            let id = self.make(key, of, name, what);
+            self.history.facts.get_mut(&id).unwrap().at = at;
+            if of == Type::Hash && ttl.is_some() {
+                self.keep_field_ttl(key, name, ttl);
+            }
+        }
+    }
+
+    fn rewrite_values(&mut self, key: &str, of: Type, name: &str) {
         let siblings = self.siblings(key, of, name);
         let counted_at = self.cell(key, of, name).iter().filter(|it| it.is_increment()).map(|it| it.at).max();
         let ttls: Vec<_> = siblings.iter().map(|it| self.field_sibling_ttl(key, name, it)).collect();
