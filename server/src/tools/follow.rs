@@ -114,11 +114,9 @@ pub(super) fn follow(address: &Address, selection: Selection<'_>, to: &mut ToSer
             let command = command(&mut stream, &mut offset).map_err(lost)?;
             // Redis announces each expiry as a removal, and may do so all the time.
             let is_removal = command.first().is_some_and(|name| matches!(&name[..], b"DEL" | b"UNLINK" | b"HDEL"));
-            if mirror.take(command, offset, to)? {
+            if mirror.take(command, offset, to)? && !is_removal {
                 written = Instant::now();
-                if !is_removal {
-                    verification.restart();
-                }
+                verification.restart();
             }
         }
         mirror.apply(to)?;
@@ -132,7 +130,8 @@ pub(super) fn follow(address: &Address, selection: Selection<'_>, to: &mut ToSer
             reported = Instant::now() - REPORT;
             continue;
         }
-        let is_exact = verification.differences().is_empty() && !to.has_refused() && mirror.outcome.losses.is_empty();
+        let is_exact =
+            verification.differences().is_empty() && !to.has_refused() && !mirror.outcome.losses.has_lost_data();
         progress.show(&match lag {
             _ if is_orphan => "the source is a replica that has lost its primary, and may miss writes".to_owned(),
             1.. => format!("lag: {lag} bytes"),
@@ -152,6 +151,9 @@ pub(super) fn follow(address: &Address, selection: Selection<'_>, to: &mut ToSer
             }
             if is_orphan {
                 losses.add("writes that the source has missed, as it lost its primary", address.to_string());
+            }
+            if verification.is_due() {
+                progress.show("the source was not idle for long enough to be compared with the target");
             }
             for (_, key) in verification.differences() {
                 losses.add("keys that differ between the source and the target", shown(key));

@@ -156,10 +156,13 @@ fn follow_of_a_replica_applies_writes_to_their_database_and_compares_before_the_
     replica.client().call(&["CONFIG", "SET", "masterauth", "pass word", "repl-diskless-sync-delay", "0"]);
     replica.client().run(&format!("REPLICAOF {}", primary.address.replace(':', " ")));
     replica.client().until("INFO replication", |info| info.contains("master_link_status:up"));
-    assert_eq!(writer.run_all("SELECT 3; SET before 1; WAIT 1 0"), "OK; OK; 1");
+    assert_eq!(writer.run_all("SELECT 3; SET before 1; PFADD seen a; WAIT 1 0"), "OK; OK; 1; 1");
+    // Keys go on expiring for longer than the test waits.
+    writer.call(&["EVAL", "for n = 1, 400 do redis.call('set', 'ttl' .. n, 1, 'px', n * 250) end", "0"]);
     let (import, mut lines) = follow(&replica, &node);
     let mut target = node.client();
     assert!(lines.any(|line| line.starts_with("safe to switch")));
+    assert_eq!(writer.run("EXISTS ttl400"), "1");
     writer.run("SET after 2");
     target.run("SELECT 3");
     target.until("MGET before after", |values| values == "1\n2");

@@ -25,8 +25,9 @@ impl Losses {
         }
     }
 
-    pub(in crate::tools) fn is_empty(&self) -> bool {
-        self.0.is_empty()
+    /// Returns whether the copy differs from its source. HyperLogLogs are listed although they are exact.
+    pub(in crate::tools) fn has_lost_data(&self) -> bool {
+        self.0.keys().any(|what| *what != super::dumps::SKETCH)
     }
 
     /// Prints the losses to standard error.
