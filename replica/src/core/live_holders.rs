@@ -6,7 +6,7 @@
 
 use crate::id::NodeId;
 use crate::layout::View;
-use crate::partition::Partition;
+use crate::partition::{Partition, Peer};
 
 impl Partition {
     /// Updates [`Partition::fewest_copies`] for a new view. `has_skipped`: layouts came and went since the last one.
@@ -32,7 +32,10 @@ impl Partition {
         // A report from before this placement may predate a hand-off to a node that had reported earlier.
         let is_covered = |node: &NodeId| {
             let report = self.peers.get(node).filter(|_| self.knows_all_of(node));
-            report.is_some_and(|peer| peer.counts_me && peer.placement == view.placement_of(self.id))
+            let placement = view.placement_of(self.id);
+            // An owner that no longer serves has handed off to a node of which this one has not heard.
+            let is_as_known = |peer: &Peer| peer.serves_by(placement) || !replicas.serving.contains(node);
+            report.is_some_and(|peer| peer.counts_me && peer.placement == placement && is_as_known(peer))
         };
         silent + lost < copies && others().filter(|node| view.alive.contains(node)).all(is_covered)
     }

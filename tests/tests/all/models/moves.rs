@@ -501,12 +501,17 @@ impl Moves {
         let mut layouts = replicas.quorums.iter().flatten().zip(replicas.to_come.iter().flatten());
         let has_vacancy = layouts.any(|(quorum, targets)| quorum.count_ones() < targets.count_ones());
         let may_hold = |other: &usize| has_vacancy || replicas.contains(*other) || contains(replicas.former, *other);
-        let is_covered =
-            |peer: &Peer| peer.is_fresh && peer.counts_me && peer.in_these_layouts && covers(clock, peer.clock);
-        let silent = (0..self.nodes).filter(|other| *other != node && !is_covered(&peers[*other])).filter(may_hold);
+        let is_covered = |other: &usize| {
+            let peer = &peers[*other];
+            let agrees = peer.in_these_layouts && (peer.serves || !contains(replicas.serving, *other));
+            peer.is_fresh && peer.counts_me && agrees && covers(clock, peer.clock)
+        };
+        let others = (0..self.nodes).filter(|other| *other != node);
+        let live = others.clone().filter(is_covered).fold(0, |set, other| set | bit(other));
+        let silent = others.filter(|other| !contains(live, *other)).filter(may_hold);
         let copies = fewest_copies.max(Replicas::least_majority(&replicas.quorums));
         let allowed = copies + u32::from(!self.has(Guard::FewerSilentThanCopies));
-        self.fills_from_live_holders && (silent.count() as u32) < allowed
+        self.fills_from_live_holders && !replicas.reached(live) && (silent.count() as u32) < allowed
     }
 
     /// `Core::settle_ownership`, where it drops what it has.
@@ -524,7 +529,8 @@ impl Moves {
             true => serving.all(|other| has_it(&other)),
             false => serving.any(|other| has_it(&other)),
         };
-        may_drop.then_some(())?;
+        // The other rules are safe even if a copy is dropped during a bootstrap, which the code never does.
+        (may_drop && (replicas.filling == 0 || !self.fills_from_live_holders)).then_some(())?;
         let others = world.nodes.iter().enumerate().filter(|(other, _)| *other != node);
         world.let_go |= !covers(others.fold(0, |set, (_, other)| set | other.clock), clock);
         world.nodes[node].clock = 0;

@@ -201,6 +201,9 @@ fn but_not_one_who_has_not_heard_of_the_layouts() {
     assert_fails(Moves { vouches: true, without: &[Guard::VouchedUnderTheseLayouts], ..ONWARD }, KNOWN);
 }
 
+/// Two replicas move on, one at a time.
+const TWO_ONWARD: Moves =
+    Moves { nodes: 4, layouts: &[&[0, 1], &[1, 2], &[0, 3]], operators: 0b1000, ..BACK_AND_FORTH };
 /// Two replicas move one at a time and back, so that a node returns while only one serves.
 const TWO_AND_BACK: Moves =
     Moves { layouts: &[&[0, 1], &[0, 2], &[0, 1]], operators: 1, fills_from_live_holders: true, ..BACK_AND_FORTH };
@@ -208,10 +211,17 @@ const TWO_AND_BACK: Moves =
 #[test]
 #[ignore = "long: explores every order of events"]
 fn a_replica_may_bootstrap_from_the_live_holders() {
-    for moves in [BACK_AND_FORTH, ONWARD, FEWER, MORE, TWO_AND_BACK] {
+    for moves in [TWO_AND_BACK, BACK_AND_FORTH, MORE, ONWARD] {
         assert!(assert_holds(Moves { fills_from_live_holders: true, ..moves }) > 10_000);
     }
-    assert_holds_for(14, Moves { fills_from_live_holders: true, ..ONE_OF_THREE });
+}
+
+#[test]
+#[ignore = "long: explores every order of events"]
+fn larger_clusters_may_bootstrap_from_the_live_holders() {
+    for moves in [FEWER, TWO_ONWARD, ONE_AWAY] {
+        assert_holds_for(12, Moves { fills_from_live_holders: true, ..moves });
+    }
 }
 
 #[test]
