@@ -105,10 +105,9 @@ fn a_plan_says_how_many_bytes_move() {
     let one = Process::serve(dirs[0].path(), &["--name", "n0", "--replicas", "1"]);
     let mut two = Process::serve(dirs[1].path(), &["--name", "n1", "--join", &one.peer_address()]);
     for node in [&one, &two] {
-        node.client().until("DOT.LAYOUT SHOW", |shown| {
-            let serving: Vec<_> = of_nodes(shown, "serving").into_iter().flatten().collect();
-            serving.len() == 2 && serving.iter().sum::<u64>() == 1024 && serving.iter().all(|count| *count > 300)
-        });
+        // Partitions move by hashing until the first layout, which gives each node exactly half.
+        node.client()
+            .until("DOT.LAYOUT SHOW", |shown| shown.matches("serving\n512\nfilling\n0\ngiving-away\n0").count() == 2);
     }
     let mut client = one.client();
     let payload = "v".repeat(1000);
