@@ -16,6 +16,7 @@ fn holds<T: Subject>() {
 fn holds_nested<S: Specified>() {
     holds::<Typed<S>>();
     holds::<Typed<Nested<S>>>();
+    holds::<Typed<Nested<Nested<S>>>>();
 }
 
 macro_rules! each {
@@ -36,14 +37,6 @@ fn grow_only_and_positive_negative_counters_are_the_sum_of_what_is_visible() {
 #[test]
 fn a_bounded_counter_is_the_sum_of_what_is_visible_and_never_below_zero() {
     holds::<Owned<BoundedCounter<Site>>>();
-}
-
-/// Each type costs seconds to compile at each depth, so one of each kind of dot store stands for the others.
-#[test]
-fn types_keep_their_rules_two_maps_deep() {
-    holds::<Typed<Nested<Nested<AwSet<Site, u8>>>>>();
-    holds::<Typed<Nested<Nested<RwSet<Site, u8>>>>>();
-    holds::<Typed<Nested<Nested<Num<Site>>>>>();
 }
 
 each! {

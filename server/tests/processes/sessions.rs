@@ -59,8 +59,7 @@ fn a_read_that_repairs_does_not_see_a_later_write_of_its_pipeline() {
     let mut client = nodes[0].client();
     assert_eq!(client.run_all("DOT.WITH W 1 R 2 TIMEOUT 100; DOT.FAULT DROP 20"), "OK; OK");
     let mut answered = 0;
-    let keys = 80;
-    for key in 0..keys {
+    for key in 0..300 {
         // The script writes a key that it has not declared.
         let late = if key % 2 == 0 { "SET" } else { "EVAL \"redis.call('set', '{' .. KEYS[1] .. '}', ARGV[1])\" 1" };
         let name = if key % 2 == 0 { format!("{{k{key}}}") } else { format!("k{key}") };
@@ -69,5 +68,5 @@ fn a_read_that_repairs_does_not_see_a_later_write_of_its_pipeline() {
         assert_ne!(read, "late");
         answered += usize::from(read == "early");
     }
-    assert!(answered > keys / 5, "{answered}");
+    assert!(answered > 60, "{answered}");
 }

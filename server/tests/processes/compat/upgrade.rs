@@ -90,7 +90,7 @@ fn upgrade_under_load(release: Release) {
             for (node, count) in nodes.iter().zip(progress) {
                 let mut client = node.client();
                 client.until("DOT.LAYOUT SHOW", |shown| shown.matches("alive\n1").count() == 3);
-                let wanted = count.load(Relaxed) + 15;
+                let wanted = count.load(Relaxed) + 30;
                 client.until("PING", |_| count.load(Relaxed) >= wanted);
             }
         };
