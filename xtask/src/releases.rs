@@ -9,8 +9,8 @@ use crate::shell::{Outcome, command, in_root, run};
 const RELEASES: [&str; 2] = ["617f1f0", "9bbccc8"];
 /// A device that is built against each release that has the crate `client`.
 const DEVICE: &str = "server/tests/released/device.rs";
-/// They run for seconds, so the releases' own crates are not optimized.
-const OPTIMIZED: [&str; 5] = ["causal.", "crdt.", "replica.", "server.", "dotted-tests."];
+/// The workspace's crates in the dev profile. A release runs for seconds, so its own crates are not optimized.
+const OWN_CRATES: [&str; 5] = ["causal.", "crdt.", "replica.", "server.", "dotted-tests."];
 
 /// The folder of the programs, whose names end in their commits.
 pub(crate) fn folder() -> PathBuf {
@@ -32,7 +32,7 @@ fn build_one(commit: &str) -> Outcome {
     // With this checkout's profile and target folder, most dependencies are built already.
     let own = fs::read_to_string(in_root("Cargo.toml"))?;
     let profile = own.split_once("[profile.dev]").ok_or("Cargo.toml has no dev profile")?.1.lines();
-    let profile: Vec<&str> = profile.filter(|line| !OPTIMIZED.iter().any(|it| line.starts_with(it))).collect();
+    let profile: Vec<&str> = profile.filter(|line| !OWN_CRATES.iter().any(|it| line.starts_with(it))).collect();
     let manifest = fs::read_to_string(source.join("Cargo.toml"))?;
     let manifest = manifest.split("[profile.").next().unwrap_or_default();
     fs::write(source.join("Cargo.toml"), format!("{manifest}[profile.dev]{}\n", profile.join("\n")))?;

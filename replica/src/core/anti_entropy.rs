@@ -100,11 +100,11 @@ impl Core {
         // A copy is dropped only on fresh reports.
         let may_let_go = !owner && replicas.filling.is_empty();
         let asks_all_members = is_orphaned || bootstraps_without_majority(&view, partition);
-        let everybody = view.alive.iter().copied().filter(|_| asks_all_members);
+        let live_members = view.alive.iter().copied().filter(|_| asks_all_members);
         // If copies were lost, this node bootstraps from all the other holders.
         let is_filled_by_all = replicas.filling.contains(&me) && replicas.owners_with_lost() > replicas.owners();
         let former = replicas.former.iter().copied().filter(|_| is_filled_by_all);
-        let others = replicas.all().chain(everybody).chain(formers.iter().copied()).chain(former);
+        let others = replicas.all().chain(live_members).chain(formers.iter().copied()).chain(former);
         let others: BTreeSet<NodeId> = others.collect();
         for node in others.into_iter().filter(|node| *node != me && view.alive.contains(node)) {
             let Some(slot) = self.partitions[usize::from(number)].as_mut() else { return };

@@ -29,12 +29,12 @@ impl Partition {
         let silent = others().filter(|node| !view.alive.contains(node) && may_hold(node)).count();
         let lost = usize::from(replicas.owners_with_lost() - replicas.owners());
         let copies = usize::from(self.fewest_copies.max(replicas.least_serving_majority()));
-        // A report from before this placement may predate a hand-off to a node that had reported earlier.
         let is_covered = |node: &NodeId| {
             let report = self.peers.get(node).filter(|_| self.knows_all_of(node));
             let placement = view.placement_of(self.id);
             // An owner that no longer serves has handed off to a node of which this one has not heard.
             let is_as_known = |peer: &Peer| peer.serves_by(placement) || !replicas.serving.contains(node);
+            // A report from before this placement may predate a hand-off to a node that had reported earlier.
             report.is_some_and(|peer| peer.counts_me && peer.placement == placement && is_as_known(peer))
         };
         silent + lost < copies && others().filter(|node| view.alive.contains(node)).all(is_covered)
