@@ -12,11 +12,17 @@ const PACKAGE_BYTES: u64 = 340_000;
 const SMALL_STD: [&str; 2] = ["-Zbuild-std=std,panic_abort", "-Zbuild-std-features=optimize_for_size"];
 const NO_PANIC_TEXTS: &str = "-Zunstable-options -Cpanic=immediate-abort";
 
-/// Installs the package's dependencies, and runs the TypeScript compiler with these flags.
-pub(crate) fn compile(flags: &str) -> Outcome {
-    if !in_root("js/node_modules/typescript").exists() {
-        run(command("npm install --silent --no-audit --no-fund --no-package-lock").current_dir(in_root("js")))?;
+/// Installs the package's dependencies.
+pub(crate) fn install() -> Outcome {
+    if in_root("js/node_modules/typescript").exists() {
+        return Ok(());
     }
+    run(command("npm install --silent --no-audit --no-fund --no-package-lock").current_dir(in_root("js")))
+}
+
+/// Runs the TypeScript compiler with these flags.
+pub(crate) fn compile(flags: &str) -> Outcome {
+    install()?;
     run(&mut command(&format!("node js/node_modules/typescript/bin/tsc --project js {flags}")))
 }
 

@@ -14,11 +14,12 @@ const USAGE: &str = "usage: cargo xtask TASK
 
   lint           check the format, the lints and the documentation
   install        install what lint and long need
+  prepare        build what long needs: the npm package and the programs of earlier releases
   js             build the npm package in js/dist, and pack it into target/npm
   package        build the dotted-* packages in target/packages, without publishing them
   outside        build an app and install the server outside the checkout, from those packages and from git
   long [FILTER]  run the long tier of tests, or the #[ignore] tests whose names contain FILTER
-  exhaustive [models|simulator|fuzz]
+  exhaustive [models|simulator|fuzz|findings]
                  run the exhaustive tier, or one part of it";
 
 /// The simulator's runs: about a thousand seeds of 60 virtual seconds, and a hundred near the limits of lengths.
@@ -38,6 +39,8 @@ const SIMULATIONS: [&str; 11] = [
 
 /// The tests that explore a model exhaustively have this in their names.
 const MODELS: &str = "models::";
+/// The test that reproduces `laws/FINDINGS.md` has this in its name.
+const FINDINGS: &str = "libraries_from_npm";
 
 /// The flags of the quick tier, so that nothing is built twice.
 const TEST: &str = "cargo test --workspace --all-features --no-fail-fast --tests --";
@@ -47,15 +50,17 @@ fn main() -> ExitCode {
     let outcome = match arguments.iter().map(String::as_str).collect::<Vec<_>>()[..] {
         ["lint"] => lint(),
         ["install"] => install(),
+        ["prepare"] => prepare(),
         ["js"] => js::build(),
         ["package"] => package::package(),
         ["outside"] => package::try_outside(),
         ["long"] => long(),
         ["long", filter] if !filter.starts_with('-') => ignored_tests(&[filter]),
-        ["exhaustive"] => models().and_then(|()| simulate()).and_then(|()| fuzz()),
+        ["exhaustive"] => models().and_then(|()| simulate()).and_then(|()| fuzz()).and_then(|()| findings()),
         ["exhaustive", "models"] => models(),
         ["exhaustive", "simulator"] => simulate(),
         ["exhaustive", "fuzz"] => fuzz(),
+        ["exhaustive", "findings"] => findings(),
         _ => Err(USAGE.into()),
     };
     outcome.inspect_err(|why| eprintln!("{why}")).map_or(ExitCode::FAILURE, |()| ExitCode::SUCCESS)
@@ -65,6 +70,11 @@ fn install() -> Outcome {
     tools::install_linters()?;
     tools::install_for_tests()?;
     tools::wasm_toolchain()?;
+    js::install()
+}
+
+fn prepare() -> Outcome {
+    js::build()?;
     releases::build()
 }
 
@@ -87,18 +97,22 @@ fn lint() -> Outcome {
 
 fn ignored_tests(filters: &[&str]) -> Outcome {
     tools::install_for_tests()?;
-    js::build()?;
-    releases::build()?;
+    prepare()?;
     run(command(TEST).arg("--ignored").args(filters).env("DOTTED_RELEASES", releases::folder()))
 }
 
 fn long() -> Outcome {
-    ignored_tests(&["--skip", MODELS])?;
+    ignored_tests(&["--skip", MODELS, "--skip", FINDINGS])?;
     package::package()
 }
 
 fn models() -> Outcome {
     run(command(TEST).args(["--ignored", MODELS]))
+}
+
+fn findings() -> Outcome {
+    tools::install_for_tests()?;
+    run(command(TEST).args(["--ignored", FINDINGS]))
 }
 
 fn simulate() -> Outcome {
@@ -113,5 +127,6 @@ fn fuzz() -> Outcome {
     let settings =
         [("DOTTED_SEEDS", "10000"), ("DOTTED_FUZZ_SECONDS", "30"), ("DOTTED_FLIPS", "1000"), ("DOTTED_STEPS", "5")];
     run(command(TEST).args(tests).envs(settings))?;
-    run(command("cargo test -p crdt --all-features --tests -- --include-ignored").env("CRDT_LAWS_STEPS", "4"))
+    let settings = [("CRDT_LAWS_STEPS", "4"), ("CRDT_TEST_DEEP", "1")];
+    run(command("cargo test -p crdt --all-features --tests -- --include-ignored").envs(settings))
 }

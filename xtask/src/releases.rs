@@ -36,8 +36,12 @@ fn build_one(commit: &str) -> Outcome {
     let manifest = fs::read_to_string(source.join("Cargo.toml"))?;
     let manifest = manifest.split("[profile.").next().unwrap_or_default();
     fs::write(source.join("Cargo.toml"), format!("{manifest}[profile.dev]{}\n", profile.join("\n")))?;
-    let mut cargo = command("cargo build --quiet --locked --workspace --all-features --bin dotted --target-dir");
-    cargo.arg(in_root("target")).env("CARGO_INCREMENTAL", "0").current_dir(&source);
+    // Under its own name, the program would replace the one that running tests start.
+    let program = format!("dotted-{commit}");
+    let server = source.join("server/Cargo.toml");
+    fs::write(&server, fs::read_to_string(&server)?.replace("name = \"dotted\"", &format!("name = \"{program}\"")))?;
+    let mut cargo = command(&format!("cargo build --quiet --locked --workspace --all-features --bin {program}"));
+    cargo.arg("--target-dir").arg(in_root("target")).env("CARGO_INCREMENTAL", "0").current_dir(&source);
     let has_device = source.join("client").exists();
     if has_device {
         fs::create_dir_all(source.join("server/examples"))?;
@@ -48,6 +52,6 @@ fn build_one(commit: &str) -> Outcome {
     if has_device {
         fs::rename(in_root("target/debug/examples/device"), folder().join(format!("device-{commit}")))?;
     }
-    fs::rename(in_root("target/debug/dotted"), folder().join(format!("dotted-{commit}")))?;
+    fs::rename(in_root("target/debug").join(&program), folder().join(&program))?;
     Ok(fs::remove_dir_all(source)?)
 }

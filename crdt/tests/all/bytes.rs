@@ -9,7 +9,17 @@ use crdt::{
 
 fn arrive<S: Specified + StoreBytes>() {
     check::<Sent<S>>(Mode::Unordered, 300);
-    check::<Sent<Nested<S>>>(Mode::States, 300);
+    if crate::IS_DEEP {
+        check::<Sent<Nested<S>>>(Mode::States, 300);
+    } else {
+        check::<Sent<S>>(Mode::States, 300);
+    }
+}
+
+#[test]
+fn maps_of_sets_and_numbers_round_trip_through_bytes() {
+    check::<Sent<Nested<AwSet<Site, u8>>>>(Mode::States, 300);
+    check::<Sent<Nested<Num<Site>>>>(Mode::States, 300);
 }
 
 macro_rules! each {

@@ -16,7 +16,15 @@ fn holds<T: Subject>() {
 fn holds_nested<S: Specified>() {
     holds::<Typed<S>>();
     holds::<Typed<Nested<S>>>();
-    holds::<Typed<Nested<Nested<S>>>>();
+    if crate::IS_DEEP {
+        holds::<Typed<Nested<Nested<S>>>>();
+    }
+}
+
+#[test]
+fn sets_and_numbers_keep_their_laws_two_maps_deep() {
+    holds::<Typed<Nested<Nested<AwSet<Site, u8>>>>>();
+    holds::<Typed<Nested<Nested<Num<Site>>>>>();
 }
 
 macro_rules! each {

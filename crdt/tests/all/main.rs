@@ -11,3 +11,7 @@ mod sequences;
 mod stored;
 mod string_rules;
 mod tutorial;
+
+/// Whether the laws are also checked one map deeper. Each depth of each type compiles the harness again, so only
+/// `cargo xtask exhaustive fuzz` does that.
+const IS_DEEP: bool = option_env!("CRDT_TEST_DEEP").is_some();

@@ -141,8 +141,20 @@ impl<S: Specified + StoreBytes> Subject for Both<S> {
 
 fn alike<S: Specified + StoreBytes>() {
     Mode::ALL.into_iter().for_each(|mode| check::<Both<S>>(mode, 60));
+    if crate::IS_DEEP {
+        alike_in_a_map::<S>();
+    }
+}
+
+fn alike_in_a_map<S: Specified + StoreBytes>() {
     check::<Both<Nested<S>>>(Mode::Unordered, 80);
     check::<Both<Nested<S>>>(Mode::Causal, 80);
+}
+
+#[test]
+fn maps_of_sets_and_numbers_read_alike_in_memory_and_in_records() {
+    alike_in_a_map::<AwSet<Site, u8>>();
+    alike_in_a_map::<Num<Site>>();
 }
 
 macro_rules! each {
