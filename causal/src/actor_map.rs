@@ -214,7 +214,7 @@ mod tests {
     }
 
     quickcheck! {
-        fn merging_is_that_of_ordered_maps(left: BTreeMap<u8, u32>, right: BTreeMap<u8, u32>) -> bool {
+        fn merge_matches_a_btree_map_model(left: BTreeMap<u8, u32>, right: BTreeMap<u8, u32>) -> bool {
             let mut merged = map(&left);
             merged.merge(&map(&right), |ours, theirs| *ours = (*ours).max(*theirs), |theirs| *theirs);
             let mut expected = left;
@@ -225,7 +225,7 @@ mod tests {
             merged == map(&expected)
         }
 
-        fn all_of_sees_each_actor_of_the_other_side_once(left: BTreeMap<u8, u32>, right: BTreeMap<u8, u32>) -> bool {
+        fn all_of_visits_each_actor_of_the_other_map_once(left: BTreeMap<u8, u32>, right: BTreeMap<u8, u32>) -> bool {
             let mut seen = alloc::vec::Vec::new();
             map(&left).all_of(&map(&right), |ours, theirs| {
                 seen.push((ours.copied(), *theirs));

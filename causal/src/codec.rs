@@ -438,20 +438,20 @@ mod tests {
     }
 
     #[test]
-    fn a_hole_and_then_many_dots_take_at_most_sixteen_bytes() {
+    fn context_with_one_gap_and_many_dots_encodes_in_at_most_sixteen_bytes() {
         let context: CausalContext<u64> = (1..=100_001).filter(|n| *n != 2).map(|n| Dot::new(1, n)).collect();
         assert!(context.to_bytes().len() <= 16, "{:?}", context.to_bytes());
     }
 
     #[test]
-    fn a_number_longer_than_needed_is_refused() {
+    fn overlong_overflowing_or_truncated_varint_is_refused() {
         assert_eq!(Reader::new(&[0x80, 0x00]).varint(), Err(refused(0, Reason::NotCanonical)));
         assert_eq!(Reader::new(&[0xff; 11]).varint(), Err(refused(0, Reason::Overflow)));
         assert_eq!(Reader::new(&[0x80]).varint(), Err(refused(0, Reason::Truncated)));
     }
 
     #[test]
-    fn errors_name_the_byte_and_the_reason() {
+    fn decode_errors_give_the_offset_and_the_reason() {
         let context = CausalContext::<u8>::from_bytes;
         assert_eq!(context(&[]), Err(refused(0, Reason::Truncated)));
         assert_eq!(context(&[0x21]), Err(refused(0, Reason::UnknownVersion(0x21))));
@@ -469,7 +469,7 @@ mod tests {
             CausalContext::from_bytes(&context.to_bytes()) == Ok(context)
         }
 
-        fn whatever_decodes_encodes_to_the_same_bytes(input: Vec<u8>, set: bool) -> bool {
+        fn decodable_input_re_encodes_to_the_same_bytes(input: Vec<u8>, set: bool) -> bool {
             let headed: Vec<u8> = [0x11 + u8::from(set)].into_iter().chain(input).collect();
             let again = match set {
                 true => Siblings::<[u8; 1], Vec<u8>>::from_bytes(&headed).map(|set| set.to_bytes()),

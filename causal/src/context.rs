@@ -207,7 +207,7 @@ mod tests {
     }
 
     #[test]
-    fn the_algebra_agrees_with_sets_of_dots_on_all_pairs_of_two_actors_with_three_events() {
+    fn set_operations_match_plain_dot_sets_on_all_small_pairs() {
         for x in 0..64 {
             for y in 0..64 {
                 let ((a, sa), (b, sb)) = (subset(x), subset(y));

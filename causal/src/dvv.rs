@@ -122,7 +122,7 @@ mod tests {
     }
 
     #[test]
-    fn a_version_that_saw_one_of_two_replaces_only_that_one() {
+    fn sync_replaces_only_the_sibling_that_the_new_version_saw() {
         let here = [version("r", 1, &[]), version("r", 2, &[])];
         let there = [version("r", 3, &[("r", 1)])];
         let dots: Vec<_> = sync(&here, &there).unwrap().into_iter().map(|(clock, _)| clock.dot).collect();
@@ -130,21 +130,21 @@ mod tests {
     }
 
     #[test]
-    fn discard_drops_what_the_context_has_seen() {
+    fn discard_drops_versions_covered_by_the_context() {
         let here = [version("r", 1, &[]), version("r", 2, &[])];
         let left = discard(&here, &[("r", 1)].into_iter().collect());
         assert_eq!(left, vec![version("r", 2, &[])]);
     }
 
     #[test]
-    fn join_is_everything_dots_and_pasts_contain() {
+    fn join_covers_the_dot_and_past_of_every_version() {
         let here = [version("r", 3, &[("r", 1)]), version("s", 1, &[("t", 4)])];
         let expected: VersionVector<_> = [("r", 3), ("s", 1), ("t", 4)].into_iter().collect();
         assert_eq!(join(&here), expected);
     }
 
     #[test]
-    fn event_counts_on_from_all_that_was_seen_and_keeps_the_past_of_the_reader() {
+    fn event_mints_the_next_counter_with_the_client_context_as_its_past() {
         let here = [version("r", 2, &[("s", 2)])];
         let context: VersionVector<_> = [("r", 2), ("s", 2)].into_iter().collect();
         assert_eq!(event(&here, &context, "r").unwrap(), Dvv { dot: Dot::new("r", 3), past: context });
@@ -157,7 +157,7 @@ mod tests {
     }
 
     #[test]
-    fn a_context_that_knows_more_of_the_coordinator_than_it_does_is_amnesia() {
+    fn context_ahead_of_the_coordinators_own_counter_is_an_amnesia_error() {
         let context = [("r", 2)].into_iter().collect();
         let amnesia = MintError::Amnesia { actor: "r", seen: 2, minted: 1 };
         assert_eq!(event(&[version("r", 1, &[])], &context, "r"), Err(amnesia));

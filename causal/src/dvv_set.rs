@@ -333,7 +333,7 @@ mod tests {
     use smallvec::smallvec;
 
     #[test]
-    fn a_resolution_replaces_the_siblings_it_saw_in_every_order_of_syncs_and_keeps_a_concurrent_write() {
+    fn lww_resolution_replaces_seen_siblings_and_keeps_a_concurrent_write_in_any_sync_order() {
         let write = |actor, value: (u8, char)| {
             let mut set = DvvSet::new();
             set.update(&VersionVector::new(), actor, value).map(|_| set).unwrap()
@@ -353,7 +353,7 @@ mod tests {
     }
 
     #[test]
-    fn the_last_counter_is_the_last_write_and_nothing_wraps() {
+    fn update_past_the_max_counter_fails_instead_of_wrapping() {
         let mut set = DvvSet::new();
         set.rows.entry("r", || Row { counter: MAX_COUNTER - 1, values: smallvec![1] });
         let seen = set.context();

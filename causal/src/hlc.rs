@@ -120,7 +120,7 @@ mod tests {
     use quickcheck::quickcheck;
 
     quickcheck! {
-        fn readings_grow_follow_what_was_observed_and_stay_near_wall_time(steps: Vec<(u16, Option<u16>)>) -> bool {
+        fn timestamps_increase_exceed_observed_ones_and_stay_near_wall_time(steps: Vec<(u16, Option<u16>)>) -> bool {
             let (mut clock, mut latest_ms) = (HybridClock::new(1_000), 0);
             steps.into_iter().all(|(wall, remote)| {
                 let (before, wall) = (clock.last(), u64::from(wall));
@@ -135,12 +135,12 @@ mod tests {
     }
 
     #[test]
-    fn a_full_count_runs_over_into_the_milliseconds() {
+    fn logical_counter_overflow_carries_into_the_milliseconds() {
         assert_eq!(Hlc(7 << 16 | 0xffff).next(7), Hlc(8 << 16));
     }
 
     #[test]
-    fn the_end_of_the_range_does_not_wrap() {
+    fn maximum_timestamp_saturates_instead_of_wrapping() {
         assert_eq!(Hlc(u64::MAX).next(1), Hlc(u64::MAX));
         assert_eq!(Hlc(0).next(u64::MAX).millis(), u64::MAX >> 16);
     }

@@ -265,7 +265,7 @@ mod tests {
     }
 
     #[test]
-    fn a_hole_and_then_many_counters_stay_two_runs() {
+    fn gap_followed_by_many_counters_takes_two_intervals() {
         let mut set = IntervalSet::up_to(1);
         for counter in 3..100_003 {
             set.insert(counter);

@@ -286,7 +286,7 @@ mod tests {
     }
 
     #[test]
-    fn a_crash_skips_what_was_leased_and_repeats_nothing() {
+    fn restart_after_a_crash_skips_the_leased_block_and_reuses_no_dot() {
         let disk = Disk::new(0);
         let mut minter = Minter::open(disk.clone()).unwrap().with_block(10);
         let before: CausalContext<Node> = (0..13).map(|_| minter.mint().unwrap()).collect();
@@ -298,7 +298,7 @@ mod tests {
     }
 
     #[test]
-    fn a_backup_put_back_is_amnesia_and_leads_to_a_new_incarnation() {
+    fn restored_backup_reports_amnesia_and_renews_to_a_new_incarnation() {
         let disk = Disk::new(0);
         let backup = disk.copy();
         let mut minter = Minter::open(disk).unwrap();
@@ -312,14 +312,14 @@ mod tests {
     }
 
     #[test]
-    fn a_host_that_begins_anew_at_every_start_needs_no_news_of_what_it_forgot() {
+    fn open_anew_starts_a_new_incarnation() {
         let disk = Disk::new(0);
         let mut minter = Minter::open_anew(disk).unwrap();
         assert_eq!(minter.mint().unwrap(), Dot::new(Incarnation { node: "n", number: 2 }, 1));
     }
 
     #[test]
-    fn counters_end_with_an_error_and_do_not_wrap() {
+    fn mint_past_the_max_counter_fails_instead_of_wrapping() {
         let mut minter = Minter::open(Disk::new(MAX_COUNTER - 1)).unwrap();
         assert_eq!(minter.mint().unwrap().counter, MAX_COUNTER);
         assert!(matches!(minter.mint(), Err(MintError::Exhausted { .. })));
@@ -328,7 +328,7 @@ mod tests {
     }
 
     #[test]
-    fn without_a_durable_lease_no_dot_is_given_out() {
+    fn mint_fails_when_the_lease_cannot_be_stored() {
         struct Full;
         impl Lease<u8> for Full {
             type Error = &'static str;

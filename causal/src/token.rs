@@ -308,7 +308,7 @@ mod tests {
 
     #[cfg(feature = "hmac")]
     #[test]
-    fn a_seal_does_not_hold_for_any_other_bytes_or_place() {
+    fn sealed_token_is_refused_if_modified_or_used_for_another_key() {
         let seal = crate::Seal::new(&[1; 32]);
         let text = seal.to_text(&of(&[(7, 3), (9, 1)]), b"cart").unwrap().into_bytes();
         for bit in 0..text.len() * 8 {
@@ -342,7 +342,7 @@ mod tests {
     }
 
     #[test]
-    fn a_context_that_does_not_fit_is_refused_before_it_is_handed_out() {
+    fn oversized_context_is_refused_when_the_token_is_encoded() {
         let of_actors = |count: u64| of(&(0..count).map(|actor| (actor << 40, 7)).collect::<Vec<_>>()).to_text(b"cart");
         assert!(of_actors(1_024).is_ok_and(|text| Token::<u64>::from_text(b"cart", text).is_ok()));
         assert_eq!(of_actors(8_000), Err(TokenError::TooLong));

@@ -73,7 +73,7 @@ fn a_dense_set_of_four_actors_and_one_sibling_needs_no_heap() {
 }
 
 #[test]
-fn a_set_that_can_have_gaps_of_four_actors_and_one_sibling_needs_no_heap() {
+fn sparse_set_of_four_actors_and_one_sibling_needs_no_heap() {
     let mut minters = [0u64, 1, 2, 3].map(Minter::once);
     let work = || {
         let mut here = Siblings::<u64, u64>::new();
@@ -97,7 +97,7 @@ fn five_actors_need_the_heap() {
 /// In memory an actor of one byte takes some forty bytes, and vectors grow by doubling: in proportion to what was
 /// read, not to what is announced.
 #[test]
-fn announcements_of_gigabytes_allocate_nothing_and_real_input_in_proportion() {
+fn decoding_allocates_in_proportion_to_the_input_not_to_declared_lengths() {
     let live_announced = [0x12, 7, 1, 0xff, 0xff, 0xff, 0xff, 0x0f];
     assert_eq!(allocated(|| Siblings::<u8, Vec<u8>>::from_bytes(&live_announced)).1, 0);
     let value_announced = [0x12, 7, 1, 1, 0, 0xff, 0xff, 0xff, 0xff, 0x0f];

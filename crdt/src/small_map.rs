@@ -264,7 +264,7 @@ mod tests {
 
     quickcheck! {
         /// Steps on a small domain, so that it often has none, one or two entries.
-        fn it_is_a_map(steps: Vec<(u8, u8, u16)>) -> bool {
+        fn small_map_matches_a_btree_map_model(steps: Vec<(u8, u8, u16)>) -> bool {
             let (mut few, mut model) = (SmallMap::default(), BTreeMap::new());
             for (kind, key, value) in steps {
                 let key = key % 4;

@@ -105,7 +105,7 @@ mod tests {
     }
 
     #[test]
-    fn a_write_replaces_what_its_client_had_seen_and_no_more() {
+    fn write_with_a_token_replaces_only_the_values_the_client_saw() {
         let mut register = Replica::<MvRegister<u64, u8>>::new(Minter::once(1));
         let _ = register.edit(|it| it.write(1)).unwrap();
         let token = register.state().token(&seal(), b"x").unwrap();
@@ -115,7 +115,7 @@ mod tests {
     }
 
     #[test]
-    fn a_token_of_another_type_seal_or_release_is_an_error_and_nothing_is_changed() {
+    fn token_of_another_type_or_secret_is_refused_and_changes_nothing() {
         let counter = Replica::<Counter<u64>>::new(Minter::once(1));
         let token = counter.state().token(&seal(), b"x").unwrap();
         let mut num = Replica::<Num<u64>>::new(Minter::once(1));
@@ -128,7 +128,7 @@ mod tests {
     }
 
     #[test]
-    fn a_replica_that_lacks_what_the_client_has_seen_says_so() {
+    fn replica_behind_the_token_refuses_the_edit_until_it_catches_up() {
         let [mut a, mut b] = [1, 2].map(|actor| Replica::<MvRegister<u64, u8>>::new(Minter::once(actor)));
         let delta = a.edit(|it| it.write(1)).unwrap();
         let token = a.state().token(&seal(), b"x").unwrap();
@@ -141,7 +141,7 @@ mod tests {
     /// A total that has advanced holds increments that the client has not seen. Resetting it would remove those too,
     /// and keeping it would keep the ones the client has seen.
     #[test]
-    fn a_number_that_moved_on_is_not_reset_and_is_added_to_all_the_same() {
+    fn stale_token_can_increment_a_number_but_not_set_or_clear_it() {
         let mut num = Replica::<Num<u64>>::new(Minter::once(1));
         let _ = num.edit(|it| it.add(5)).unwrap();
         let token = num.state().token(&seal(), b"x").unwrap();
@@ -157,7 +157,7 @@ mod tests {
 
     /// Any earlier insertion or removal changes which element an index refers to.
     #[test]
-    fn an_index_means_nothing_once_anything_has_changed() {
+    fn stale_token_cannot_edit_text_by_index() {
         let mut text = Replica::<Text<u64>>::new(Minter::once(1));
         let _ = text.edit(|it| it.push("abc")).unwrap();
         let token = text.state().token(&seal(), b"x").unwrap();
@@ -171,7 +171,7 @@ mod tests {
     }
 
     #[test]
-    fn a_text_that_is_as_it_was_seen_can_be_cleared_and_written_anew() {
+    fn current_token_can_clear_and_rewrite_text() {
         let mut text = Replica::<Text<u64>>::new(Minter::once(1));
         let _ = text.edit(|it| it.push("abc")).unwrap();
         let token = text.state().token(&seal(), b"x").unwrap();
@@ -181,7 +181,7 @@ mod tests {
 
     /// The client has not seen elements that wait for their anchors.
     #[test]
-    fn clearing_a_text_leaves_what_its_client_had_not_seen() {
+    fn clearing_text_with_a_token_keeps_characters_that_arrived_later() {
         let [mut a, mut b] = [1, 2].map(|actor| Replica::<AwMap<u8, Text<u64>>>::new(Minter::once(actor)));
         let _ = a.edit(|map| map.at(7).push("a")).unwrap();
         let token = a.state().token(&seal(), b"x").unwrap();
@@ -195,7 +195,7 @@ mod tests {
 
     /// Regression: elements that were waiting when the client read were in the token's context, and were cleared too.
     #[test]
-    fn clearing_a_text_leaves_what_waited_when_its_client_read() {
+    fn clearing_text_with_a_token_keeps_characters_that_were_buffered_at_the_read() {
         for removes_all in [true, false] {
             let [mut a, mut b] = [1, 2].map(|actor| Replica::<AwMap<u8, Text<u64>>>::new(Minter::once(actor)));
             let _ = a.edit(|map| map.at(7).push("a")).unwrap();

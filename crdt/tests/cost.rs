@@ -56,7 +56,7 @@ fn scattered(n: u64) -> u64 {
 }
 
 #[test]
-fn an_edit_costs_the_same_whatever_the_size() {
+fn bytes_allocated_by_an_edit_barely_grow_with_the_collection_size() {
     costs_the_same::<AwSet<u64, u64>>("add-wins set", |set, n| set.add(scattered(n)));
     costs_the_same::<RwSet<u64, u64>>("remove-wins set", |set, n| set.add(scattered(n)));
     costs_the_same::<LwwSet<u64, u64>>("last-writer set", |set, n| set.remove(scattered(n)));

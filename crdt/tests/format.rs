@@ -199,7 +199,7 @@ fn vectors() -> BTreeMap<String, String> {
 }
 
 #[test]
-fn what_was_once_written_is_still_written_and_read() {
+fn encodings_match_the_stored_vectors_and_round_trip() {
     let (mut vectors, all) = (vectors(), all());
     if std::env::var("CRDT_WRITE_VECTORS").is_ok() {
         for sample in &all {
@@ -215,7 +215,7 @@ fn what_was_once_written_is_still_written_and_read() {
 }
 
 #[test]
-fn bytes_of_another_type_or_kind_and_newer_ones_are_refused_by_name() {
+fn wrong_type_newer_version_and_wrong_length_are_refused_with_the_reason() {
     let all = all();
     for (at, sample) in all.iter().enumerate() {
         for (other, Sample { name, decode, .. }) in all.iter().enumerate() {
@@ -236,7 +236,7 @@ fn bytes_of_another_type_or_kind_and_newer_ones_are_refused_by_name() {
 
 /// A run of 2^61 removed elements takes a few bytes. Whatever is done with them takes as long as with one.
 #[test]
-fn what_is_announced_in_few_bytes_costs_no_more_than_they_do() {
+fn huge_interval_of_removed_elements_merges_without_being_expanded() {
     let mut bytes = unhex(&vectors()["text state"][..8]);
     let mut context = causal::CausalContext::new();
     context.insert_run(7u64, causal::Run { first: 1, last: 1 << 61 });
@@ -261,7 +261,7 @@ fn text(seen: u64, runs: &[u8]) -> Result<State<Text<u64>>, Reason> {
 }
 
 #[test]
-fn an_element_that_was_never_seen_is_refused_and_one_that_was_does_not_come_back() {
+fn element_outside_the_context_is_refused_and_a_removed_one_stays_removed() {
     assert_eq!(text(1, &[1, 0, 1, 1, 0, 2, b'a', b'b']), Err(Reason::NotSeen));
     let both = text(2, &[1, 0, 1, 1, 0, 2, b'a', b'b']).unwrap();
     assert_eq!(both.to_string(), "ab");
@@ -281,7 +281,7 @@ impl Runs for Replica<Text<u64>> {
 }
 
 #[test]
-fn serde_carries_the_bytes_and_in_readable_formats_their_text() {
+fn serde_uses_text_for_readable_formats_and_bytes_for_binary_ones() {
     let mut set = Replica::<AwSet<u64, String>>::new(Minter::once(7));
     let delta = set.edit(|set| set.add("x")).unwrap();
     let json = serde_json::to_string(set.state()).unwrap();
@@ -320,7 +320,7 @@ fn decode(sample: &Sample, input: &[u8]) {
 
 /// A second, or as many as the environment's `DOTTED_FUZZ_SECONDS` says.
 #[test]
-fn mutated_bytes_are_refused_or_decode_to_what_encodes_to_them() {
+fn mutated_bytes_are_refused_or_round_trip() {
     let seconds = std::env::var("DOTTED_FUZZ_SECONDS").map_or(1, |text| text.parse().expect("a number of seconds"));
     let (end, corpus) = (Instant::now() + Duration::from_secs(seconds), all());
     let (mut g, mut inputs) = (Gen::new(64), 0u64);

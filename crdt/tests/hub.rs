@@ -101,7 +101,7 @@ fn first_change(actor: ActorId, delta: &[u8]) -> Vec<u8> {
 }
 
 #[test]
-fn a_device_writes_only_as_the_actors_that_it_has_proved() {
+fn device_cannot_upload_edits_as_an_actor_it_has_not_proved() {
     let (mut node, mut victim, mut other) = (Node::default(), device(1), device(2));
     victim.edit(|doc| doc.key("a").set(1)).unwrap();
     other.edit(|doc| doc.key("b").set(1)).unwrap();
@@ -129,7 +129,7 @@ fn a_device_writes_only_as_the_actors_that_it_has_proved() {
 }
 
 #[test]
-fn a_keystroke_is_small_and_catching_up_costs_what_was_missed() {
+fn keystroke_upload_is_small_and_catch_up_sends_only_missed_edits() {
     let (mut node, mut writer, mut reader) = (Node::default(), device(1), device(2));
     let words: String = (0..100_000_u32).map(|n| format!("{} ", n.wrapping_mul(2_654_435_761))).collect();
     writer.edit(|doc| doc.key("note").set_text(&words)).unwrap();
@@ -167,7 +167,7 @@ fn a_patch_is_refused_by_a_node_that_is_behind_the_digest() {
 }
 
 #[test]
-fn a_node_whose_edit_was_rolled_back_goes_on_as_another_actor() {
+fn node_uses_a_new_actor_after_its_edit_was_rolled_back() {
     let (mut node, mut author, mut witness) = (Node::default(), Author::default(), device(1));
     let mut add = |node: &mut Node, amount| {
         let part = node.hub.edit(&mut author, 1, |doc| doc.add(amount)).unwrap();
@@ -186,7 +186,7 @@ fn a_node_whose_edit_was_rolled_back_goes_on_as_another_actor() {
 }
 
 #[test]
-fn two_nodes_that_were_sent_different_edits_under_one_dot_agree_and_keep_the_edits_of_others() {
+fn nodes_sent_different_edits_under_one_dot_converge_and_keep_other_edits() {
     let sides = [(); 2].map(|()| Node::default()).into_iter().zip([2, 3]).map(|(mut node, number)| {
         for (mut device, key) in [(device(1), "twin"), (device(number), "own")] {
             device.edit(|doc| doc.key(format!("{key}{number}")).set(true)).unwrap();
@@ -205,7 +205,7 @@ fn two_nodes_that_were_sent_different_edits_under_one_dot_agree_and_keep_the_edi
 }
 
 #[test]
-fn fractions_add_up_survive_a_restart_and_can_be_undone() {
+fn float_increments_add_up_survive_a_restart_and_can_be_undone() {
     let (mut node, storage) = (Node::default(), Memory::default());
     let (mut one, mut other) = (device_in(storage.clone(), 1), device(2));
     one.edit(|doc| doc.set(json!({"n": 1, "tiny": 0}))).unwrap();
@@ -243,7 +243,7 @@ fn change(doc: &mut crdt::Edit<'_, Json>, depth: u8, random: &mut fastrand::Rng)
 
 /// The checks of uploads must never hold up an honest device, whether it sends its changes or a patch.
 #[test]
-fn no_edit_of_a_device_is_refused() {
+fn random_edits_of_honest_devices_are_never_refused() {
     for seed in 0..std::env::var("DOTTED_SEEDS").map_or(1_000, |seeds| seeds.parse().unwrap()) {
         let (mut random, mut node, mut devices) =
             (fastrand::Rng::with_seed(seed), Node::default(), [1, 2, 3].map(device));
@@ -284,7 +284,7 @@ fn no_edit_of_a_device_is_refused() {
 
 /// Whatever a hub accepts, it can store and load, and other devices can merge.
 #[test]
-fn mutated_bytes_are_refused_or_merged_by_all() {
+fn mutated_uploads_are_refused_or_merge_on_all_devices() {
     let seeds = std::env::var("DOTTED_SEEDS").map_or(1_000, |seeds| seeds.parse().unwrap());
     let mut accepted = 0;
     for seed in 0..seeds {
@@ -331,7 +331,7 @@ fn mutated_bytes_are_refused_or_merged_by_all() {
 }
 
 #[test]
-fn a_device_is_not_synced_while_the_node_lacks_edits_that_it_got_from_there() {
+fn device_is_not_synced_while_the_node_has_lost_edits_it_sent_earlier() {
     let (mut node, mut reader, mut author) = (Node::default(), device(1), Author::default());
     for value in ["backed up", "lost"] {
         let part = node.hub.edit(&mut author, 1, |doc| doc.set(value)).unwrap();
@@ -352,7 +352,7 @@ fn a_device_is_not_synced_while_the_node_lacks_edits_that_it_got_from_there() {
 }
 
 #[test]
-fn a_device_uploads_the_edits_of_a_thousand_starts() {
+fn device_uploads_edits_made_under_a_thousand_actors() {
     let (mut node, mut bytes) = (Node::default(), Memory::default());
     for start in 0..1_100_u128 {
         let mut device = Device::open(Copied(&mut bytes), || 1, move || Ok(start.to_le_bytes())).unwrap();

@@ -44,7 +44,7 @@ fn kept<K: Ord + Clone, S: DotStore<Actor = u64>>(key: fn(u64) -> K, fill: Fill<
 }
 
 #[test]
-fn removed_keys_keep_little_and_compacted_ones_nothing() -> Result<(), Error<u64>> {
+fn removed_keys_retain_little_heap_and_none_after_compaction() -> Result<(), Error<u64>> {
     let (count, write): (Fill<Counter<u64>>, Fill<Text<u64>>) = (|it| it.add(1), |it| it.push("some text"));
     let name = |number| format!("key{number}");
     let all = [kept(|n| n, count)?, kept(name, count)?, kept(|n| n, write)?, kept(name, write)?];

@@ -265,7 +265,7 @@ mod tests {
     /// If two commands share a number, answers to the first must not be taken for the second's, or index past its
     /// requests.
     #[test]
-    fn a_command_by_a_number_in_use_takes_the_place_of_the_one_before() {
+    fn reusing_a_command_number_cancels_the_earlier_command_and_ignores_its_answers() {
         let mut service = Service::new(Listing, |_| PartitionId::of_slot(0));
         let [first, second] = [(); 2].map(|()| match service.command(1, Counted::default(), Quorum::default()) {
             Step::Ask(requests) => requests,
@@ -278,7 +278,7 @@ mod tests {
     }
 
     #[test]
-    fn partitions_are_listed_page_by_page_each_from_its_own_place() {
+    fn scan_of_all_partitions_pages_each_partition_from_its_own_cursor() {
         let mut service = Service::new(Listing, |_| PartitionId::of_slot(0));
         let mut step = service.command(1, Counted::default(), Quorum::default());
         let mut rounds = Vec::new();

@@ -293,13 +293,13 @@ mod tests {
     };
 
     #[test]
-    fn both_have_what_each_has() {
+    fn common_capabilities_are_the_intersection() {
         assert_eq!(Capabilities(0b101).common(Capabilities(0b110)), Capabilities(0b100));
     }
 
     /// Such a node's store would panic on the name.
     #[test]
-    fn a_long_name_is_not_sent_to_a_node_that_cannot_store_it() {
+    fn long_cell_name_is_not_sent_to_a_node_that_cannot_store_it() {
         let earlier = Capabilities(Capabilities::OURS.0 & !Capabilities::LONG_NAMES.0);
         let partition = PartitionId::new(3).unwrap();
         let actor = crate::Actor { node: crate::NodeId(uuid::Uuid::from_u128(1)), incarnation: crate::Incarnation(1) };
@@ -325,7 +325,7 @@ mod tests {
 
     /// A node of an earlier release would end the link over a frame that it does not know.
     #[test]
-    fn what_a_node_cannot_do_is_not_asked_of_it() {
+    fn messages_are_downgraded_or_dropped_for_a_node_without_the_capability() {
         let partition = PartitionId::new(3).unwrap();
         let key = ByteString::from(b"key".as_slice());
         let request = |operation| Request::new(partition, b"key", operation);

@@ -291,7 +291,7 @@ mod tests {
     }
 
     #[test]
-    fn a_planned_cluster_gives_who_joins_nothing_before_that_is_committed() {
+    fn with_planned_placement_a_joining_node_owns_nothing_until_a_layout_is_committed() {
         let mut clusters = [
             alone(1, PartitionSet::all()).with_planned_placement(),
             alone(2, PartitionSet::none()).with_planned_placement(),
@@ -320,7 +320,7 @@ mod tests {
 
     /// Requests were passed on to a node that was heard, by a link that was not there yet, and waited for nothing.
     #[test]
-    fn who_is_heard_and_does_not_hear_does_not_count() {
+    fn peer_with_one_way_link_does_not_count_as_alive() {
         let mut clusters = pair();
         talk(&mut clusters, 0, 0, |from, _| from == 0);
         assert_eq!(clusters.each_ref().map(alive), [1, 1], "one way alone");
@@ -341,7 +341,7 @@ mod tests {
     /// The disk of a node was copied, and both were started within one second: they minted under one name for as long
     /// as they ran.
     #[test]
-    fn two_copies_that_run_as_one_go_different_ways_once_they_hear_of_each_other() {
+    fn two_clones_of_a_node_take_different_new_incarnations_after_gossip() {
         let [original, _] = pair();
         let mut own = original.members.nodes[&node(1)].clone();
         own.peer_address = ([127, 0, 0, 1], 9_000).into();
@@ -363,7 +363,7 @@ mod tests {
     /// Containers were given each other's addresses at a restart, and each took the other for replaced: the cluster fell
     /// apart into single nodes for good.
     #[test]
-    fn who_joins_takes_the_place_of_one_at_its_address_and_who_comes_back_nobodys() {
+    fn joining_node_replaces_the_member_at_its_address_but_a_restarting_node_does_not() {
         let [before, _] = pair();
         let current = |mut cluster: Cluster| {
             cluster.start(&mut Vec::new());
@@ -390,7 +390,7 @@ mod tests {
     }
 
     #[test]
-    fn nobody_takes_the_place_of_a_node_before_that_is_silent() {
+    fn claim_to_replace_a_node_is_rejected_until_that_node_is_unreachable() {
         let mut clusters = pair();
         talk(&mut clusters, 0, 0, |_, _| true);
         talk(&mut clusters, 1, 0, |_, _| true);
@@ -412,7 +412,7 @@ mod tests {
     }
 
     #[test]
-    fn a_plan_says_that_one_who_is_to_leave_does_not_answer() {
+    fn layout_plan_warns_if_a_leaving_node_is_unreachable() {
         let mut clusters = pair();
         let violations = |cluster: &mut Cluster| {
             cluster.stage(LayoutChange::Leave(node(2))).expect("it can be staged");
@@ -425,7 +425,7 @@ mod tests {
     }
 
     #[test]
-    fn a_word_of_somebody_unknown_is_answered_at_once() {
+    fn first_heartbeat_from_a_peer_is_answered_immediately() {
         let [mut cluster, _] = pair();
         let mut out = Vec::new();
         cluster.receive(node(2), Gossip::Beat { digest: 0, hears_you: false }, 0, &mut out);

@@ -189,7 +189,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_taken_back_does_not_come_back_from_who_has_not_heard() {
+    fn deleted_metadata_value_is_not_resurrected_by_merging_a_stale_copy() {
         let mut here = Decisions::default();
         here.decide(actor(1), b"a", Some(b"x")).expect("there is room");
         let late = here.clone();
@@ -200,7 +200,7 @@ mod tests {
     }
 
     #[test]
-    fn limits_hold_for_what_is_decided_and_for_what_others_say() {
+    fn metadata_limits_apply_to_local_writes_and_to_merges() {
         let mut here = Decisions::default();
         assert_eq!(here.decide(actor(1), &[0; MAX_DECISION_NAME_BYTES + 1], None), Err(Undecided::Name(257)));
         let long = vec![0; MAX_DECISION_BYTES + 1];
@@ -217,7 +217,7 @@ mod tests {
     }
 
     #[test]
-    fn what_two_sides_of_a_cut_have_decided_may_be_too_much_together() {
+    fn merge_over_the_total_size_limit_converges_on_the_smallest_names() {
         let long = vec![7; MAX_DECISION_BYTES];
         let decided = |by: u128, names: &[&[u8]]| {
             let mut all = Decisions::default();
@@ -235,7 +235,7 @@ mod tests {
     }
 
     #[test]
-    fn nodes_that_have_decided_too_much_between_them_keep_the_same() {
+    fn merge_over_the_name_count_limit_converges_on_the_smallest_names() {
         let full = |by: u128| {
             let mut all = Decisions::default();
             for number in 0..MAX_DECISIONS as u32 {

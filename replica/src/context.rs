@@ -366,7 +366,7 @@ mod tests {
     }
 
     #[test]
-    fn a_hundred_runs_that_are_over_are_one_stretch() {
+    fn hundred_retired_incarnations_merge_into_one_interval() {
         let mut clock = Context::new();
         for n in 1..=100 {
             clock.seal(&run(n));
@@ -382,7 +382,7 @@ mod tests {
     /// Of two replicas with the same events, one has filled what the other has only sealed; a third has neither, and
     /// may lack some.
     #[test]
-    fn whoever_has_sealed_lacks_nothing_of_what_is_filled_and_others_do() {
+    fn sealed_clock_covers_filled_gaps_but_unsealed_clock_does_not() {
         let events = seen(&[(3, 1), (3, 2), (7, 1)]);
         let mut sealed = events.clone();
         sealed.seal(&run(7));
@@ -400,7 +400,7 @@ mod tests {
     }
 
     #[test]
-    fn what_runs_could_have_minted_is_told_apart() {
+    fn dots_of_adjacent_incarnations_stay_distinct_at_the_maximum_counter() {
         let all = seen(&[(3, 1), (3, MAX_RUN_EVENTS), (4, 1), (5, 9)]);
         assert_eq!(all.until(&run(4)), seen(&[(3, 1), (3, MAX_RUN_EVENTS), (4, 1)]));
         assert_eq!(all.intersection(&Context::everything_of(&run(3))), seen(&[(3, 1), (3, MAX_RUN_EVENTS)]));

@@ -104,7 +104,7 @@ mod tests {
     }
 
     #[test]
-    fn of_two_with_one_id_the_one_that_talks_is_heard() {
+    fn second_process_with_the_same_node_id_is_refused_while_the_first_is_active() {
         let [me, node] = [1, 2].map(|n| NodeId(Uuid::from_u128(n)));
         let mut callers = Callers::new(me);
         assert_eq!(callers.objection(me, address(9), 0), Some(Objection::Mine));
@@ -118,7 +118,7 @@ mod tests {
 
     /// Both were heard from then on, each by its own connection.
     #[test]
-    fn who_was_silent_is_not_heard_any_more_once_another_has_its_id() {
+    fn silent_process_is_refused_after_another_process_takes_its_node_id() {
         let node = NodeId(Uuid::from_u128(2));
         let mut callers = Callers::new(NodeId(Uuid::from_u128(1)));
         assert_eq!(callers.hear(node, address(1), 1, 0), Ok(()));

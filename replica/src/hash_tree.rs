@@ -90,7 +90,7 @@ mod tests {
     use crate::record::key_hash;
 
     #[test]
-    fn a_difference_is_found_by_its_node_and_its_leaf() {
+    fn one_differing_key_changes_exactly_one_inner_node_and_one_leaf() {
         let (mut here, mut there) = (HashTree::new(), HashTree::new());
         for n in 0..10_000_u64 {
             here.replace(&n.to_be_bytes(), 0, n + 1);

@@ -186,7 +186,7 @@ mod tests {
 
     /// One start with a clock far in the future must not get a node refused for ever.
     #[test]
-    fn a_clock_that_is_decades_ahead_is_not_believed() {
+    fn next_incarnation_ignores_a_wall_clock_that_is_decades_ahead() {
         let run = Incarnation(30_000_000);
         assert_eq!(run.next(30_000_007, 5), Incarnation(30_000_007));
         assert_eq!(run.next(Incarnation::LAST.0, 5), Incarnation(30_000_006));

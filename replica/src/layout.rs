@@ -413,7 +413,7 @@ mod tests {
     }
 
     #[test]
-    fn old_owners_serve_until_the_new_one_is_filled() {
+    fn old_owners_serve_until_the_new_owner_is_bootstrapped() {
         let (before, mut now) = (View::new(node(1), members(4, 4), BTreeSet::new()), members(5, 4));
         let joining = View::new(node(1), now.clone(), BTreeSet::new());
         let moved: Vec<_> = PartitionId::all().filter(|p| joining.replicas(*p).filling == [node(5)]).collect();
@@ -430,7 +430,7 @@ mod tests {
 
     /// One after the other, of each kind of change, and the same computed from nothing.
     #[test]
-    fn a_picture_that_follows_another_one_is_the_same_as_a_new_one() {
+    fn incrementally_updated_view_equals_a_view_computed_from_scratch() {
         let mut members = members(5, 4);
         let mut view = View::new(node(1), members.clone(), BTreeSet::new());
         let changes: [&dyn Fn(&mut Members); 8] = [
@@ -467,7 +467,7 @@ mod tests {
     }
 
     #[test]
-    fn who_joins_after_a_commit_bears_nothing_until_the_next_one() {
+    fn node_joining_after_a_layout_commit_owns_nothing_until_the_next_commit() {
         let mut members = members(3, 3);
         committed(&mut members, 1, &[]);
         let before = View::new(node(1), members.clone(), BTreeSet::new());
@@ -481,7 +481,7 @@ mod tests {
 
     /// Of what two operators said at once, all holds that they said of different nodes.
     #[test]
-    fn two_layouts_need_a_quorum_each_and_one_that_has_seen_both_replaces_them() {
+    fn concurrent_layouts_each_need_a_quorum_until_a_later_commit_replaces_both() {
         let mut one = members(6, 6);
         committed(&mut one, 1, &[LayoutChange::Replicas(3)]);
         let mut other = one.clone();
@@ -509,7 +509,7 @@ mod tests {
     }
 
     #[test]
-    fn whoever_takes_a_place_takes_what_was_decided_for_it() {
+    fn replacement_node_inherits_the_role_and_partitions_of_the_old_node() {
         let mut members = members(4, 4);
         let role = Role { zone: "attic".to_owned(), capacity: 3 };
         committed(&mut members, 1, &[LayoutChange::Role(node(4), role.clone())]);
@@ -532,7 +532,7 @@ mod tests {
     /// Two of three owners have a write. One is bootstrapping again when the other loses its disk. The third alone is
     /// no majority for a strict read.
     #[test]
-    fn copies_that_are_lost_count_in_strict_reads_until_they_are_made_good() {
+    fn lost_copies_count_towards_the_strict_read_majority_until_rebuilt() {
         let mut members = members(3, 3);
         members.nodes.get_mut(&node(1)).unwrap().filled = PartitionSet::none();
         let heir = Member {
@@ -564,7 +564,7 @@ mod tests {
     /// All three owners change, and two old and two new ones have a write. The remaining old and new owner must not
     /// form a read quorum.
     #[test]
-    fn while_several_replicas_move_a_write_lacks_at_no_more_than_a_read_leaves_out() {
+    fn write_during_a_move_of_all_owners_waits_until_no_read_quorum_can_miss_it() {
         let mut members = members(6, 6);
         committed(&mut members, 1, &[1, 2, 3].map(|n| LayoutChange::Leave(node(n))));
         for n in 4..=6 {
@@ -587,7 +587,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_decided_is_refused() {
+    fn layout_change_that_removes_the_last_copy_or_sets_zero_replicas_is_refused() {
         let mut members = members(3, 3);
         let refused = |members: &Members, change| super::propose(members, &[change]).map(|it| it.id);
         for n in [1, 2] {
@@ -600,7 +600,7 @@ mod tests {
 
     /// A machine that is rebuilt under its old name must be found by that name, not its dead predecessor.
     #[test]
-    fn nodes_of_one_name_are_told_apart() {
+    fn nodes_with_the_same_name_get_distinct_display_names() {
         let mut members = members(3, 3);
         members.nodes.get_mut(&node(3)).unwrap().name = "n1".to_owned();
         let names = [1, 2, 3].map(|n| members.name(node(n)));
@@ -610,7 +610,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_is_removed_once_all_layouts_say_so() {
+    fn node_stays_a_member_until_all_concurrent_layouts_remove_it() {
         let mut one = members(4, 4);
         let mut other = one.clone();
         committed(&mut one, 1, &[LayoutChange::Remove(node(4))]);
@@ -624,7 +624,7 @@ mod tests {
 
     /// Two clusters whose nodes came to dial each other became one, and gave each other's keys away.
     #[test]
-    fn the_list_of_another_cluster_changes_nothing_and_who_has_not_joined_joins() {
+    fn member_list_of_another_cluster_is_ignored_but_an_unjoined_node_adopts_it() {
         let of = |founder: Option<u128>, count| {
             let cluster = ClusterId(founder.map(Uuid::from_u128));
             Members { cluster, ..members(count, count) }
@@ -637,7 +637,7 @@ mod tests {
     }
 
     #[test]
-    fn lists_merge_to_the_newest_entry_of_each_node() {
+    fn member_lists_merge_to_the_newest_entry_of_each_node() {
         let (mut x, mut y) = (members(2, 2), members(3, 2));
         y.nodes.get_mut(&node(1)).unwrap().version = 5;
         let expected = y.clone();

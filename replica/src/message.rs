@@ -403,7 +403,7 @@ mod tests {
     use crate::operation::{Operation, Request};
 
     #[test]
-    fn whoever_is_asked_late_has_the_time_that_is_left_or_is_not_asked() {
+    fn queueing_time_is_subtracted_from_a_forwarded_requests_timeout_or_drops_it() {
         let partition = PartitionId::of_slot(1);
         let request = |timeout_ms| Request { timeout_ms, ..Request::new(partition, "k", Operation::Count) };
         let asked = |timeout_ms| Message::Forward(Ticket(1), request(timeout_ms));

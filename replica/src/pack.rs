@@ -448,7 +448,7 @@ mod tests {
     }
 
     quickcheck! {
-        fn cells_and_contexts_come_back(dots: Vec<(u8, u64)>, residual: Vec<(u8, u64)>, other: Vec<(u8, u64)>) -> bool {
+        fn cells_and_contexts_round_trip(dots: Vec<(u8, u64)>, residual: Vec<(u8, u64)>, other: Vec<(u8, u64)>) -> bool {
             let (cell, context) = (cell(&dots, &residual), context(&other));
             let mut names = Names::default();
             let mut packer = Packer::new(&mut names, Vec::new());
@@ -460,7 +460,7 @@ mod tests {
             same && unpacker.end().is_ok()
         }
 
-        fn any_bytes_are_an_error_or_a_cell_and_never_a_panic(bytes: Vec<u8>, dots: Vec<(u8, u64)>) -> bool {
+        fn decoding_random_or_corrupted_cell_bytes_never_panics(bytes: Vec<u8>, dots: Vec<(u8, u64)>) -> bool {
             let mut names = Names::default();
             let mut packer = Packer::new(&mut names, Vec::new());
             packer.cell(&cell(&dots, &[]));
@@ -478,7 +478,7 @@ mod tests {
     }
 
     #[test]
-    fn contexts_and_cells_come_in_one_form_only() {
+    fn non_canonical_encodings_of_contexts_and_cells_are_rejected() {
         let names = Names::known(vec![dot(1, 0).actor, dot(2, 0).actor]);
         let context = |bytes: &[u8]| Unpacker::new(&names, bytes).context();
         assert!(context(&[2, 0, 1, 2, 1, 1, 2]).is_ok());
@@ -496,7 +496,7 @@ mod tests {
     }
 
     #[test]
-    fn a_short_string_takes_nine_bytes_beside_its_value_and_its_clock() {
+    fn short_string_record_has_nine_bytes_of_overhead_besides_value_and_timestamp() {
         let (mut names, mut live) = (Names::default(), Cell::new());
         let at = Hlc(1_767_225_600_000 << 16);
         live.insert(

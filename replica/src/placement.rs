@@ -339,7 +339,7 @@ mod tests {
     }
 
     #[test]
-    fn plans_keep_to_the_bounds_and_move_nothing_twice() {
+    fn plans_respect_zones_and_fair_shares_and_replanning_moves_nothing() {
         let start = |nodes, zones| roles(nodes, zones, |n| [1, 2, 4][n % 3]);
         for (nodes, zones, replicas) in [(1, 1, 3), (2, 1, 3), (3, 3, 3), (5, 2, 3), (7, 7, 3), (12, 4, 3), (24, 3, 5)]
         {
@@ -370,7 +370,7 @@ mod tests {
 
     /// Every zone gets a replica before any gets two. Otherwise losing two of three zones loses partitions.
     #[test]
-    fn zones_are_used_before_they_are_shared() {
+    fn every_zone_gets_one_replica_before_any_zone_gets_two() {
         for (nodes, zones, replicas) in [(12, 3, 4), (12, 2, 3), (15, 5, 7)] {
             let roles = roles(nodes, zones, |_| 1);
             check(&plan(&roles, replicas, &Owners::default()), &roles, replicas.into());
@@ -378,7 +378,7 @@ mod tests {
     }
 
     #[test]
-    fn whoever_joins_takes_over_its_share_and_nothing_else_moves() {
+    fn plan_for_a_joining_node_moves_replicas_only_to_that_node() {
         let twelve = roles(12, 3, |_| 1);
         let before = plan(&twelve, 3, &Owners::default()).owners;
         let mut thirteen = twelve;
@@ -390,7 +390,7 @@ mod tests {
     }
 
     #[test]
-    fn a_zone_that_is_too_small_for_its_replicas_leaves_the_rest_to_the_others() {
+    fn share_beyond_one_replica_per_partition_is_spread_over_the_other_nodes() {
         let mut roles = roles(4, 4, |_| 1);
         roles.insert(node(3), role(3, 9));
         let planned = plan(&roles, 3, &Owners::default());
@@ -403,7 +403,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_had_is_said() {
+    fn plan_warns_about_too_few_nodes_or_zones() {
         let planned = plan(&roles(2, 1, |_| 1), 3, &Owners::default());
         assert_eq!(planned.violations, ["2 nodes for 3 replicas: partitions have 2 owners"]);
         let planned = plan(&roles(4, 2, |_| 1), 3, &Owners::default());
@@ -413,7 +413,7 @@ mod tests {
 
     /// Nodes that join one by one must share partitions evenly with all others.
     #[test]
-    fn any_two_nodes_share_about_as_much_as_any_other_two() {
+    fn every_pair_of_nodes_shares_about_the_same_number_of_partitions() {
         let grown = (1..=9).fold(Owners::default(), |before, nodes| plan(&roles(nodes, 1, |_| 1), 3, &before).owners);
         for owners in [grown, plan(&roles(9, 1, |_| 1), 3, &Owners::default()).owners] {
             for (one, other) in (0..9).flat_map(|one| (0..one).map(move |other| (node(one), node(other)))) {

@@ -403,7 +403,7 @@ mod tests {
     use crate::model::place::CellId;
 
     #[test]
-    fn keys_of_records_can_be_read_back() {
+    fn key_cell_and_dot_round_trip_through_record_paths() {
         let partition = PartitionId::new(700).unwrap();
         let record = cell(partition, b"tags", &CellId::member("x"));
         assert_eq!(key_in(&record).unwrap(), b"tags");

@@ -435,7 +435,7 @@ mod tests {
 
     /// Whoever has nothing in buffers cannot help it, and must not pay for one that is spared.
     #[test]
-    fn the_one_with_the_most_is_sent_away_unless_it_is_spared_or_has_nothing() {
+    fn eviction_picks_the_largest_client_but_skips_no_evict_and_empty_ones() {
         let clients = Clients::default();
         let enter = |id| {
             let client = Arc::new(Client::new(id, String::new(), String::new(), Subscriber::new(id).0));
@@ -456,7 +456,7 @@ mod tests {
 
     /// The backlog of a subscriber that does not read counts against `maxmemory-clients`.
     #[test]
-    fn what_waits_for_those_who_follow_channels_counts() {
+    fn pubsub_backlog_counts_towards_maxmemory_clients() {
         let (clients, pubsub) = (Clients::default(), PubSub::default());
         let followers = [1, 2].map(|id| {
             let (inbox, messages) = Subscriber::new(id);

@@ -229,7 +229,7 @@ mod tests {
 
     /// Clients discover routes through the OpenAPI description.
     #[test]
-    fn every_route_is_described_and_nothing_else_is() {
+    fn openapi_description_lists_exactly_the_served_routes() {
         let described: serde_json::Value = serde_json::from_str(DESCRIPTION).unwrap();
         let mut described: Vec<&str> = described["paths"].as_object().unwrap().keys().map(String::as_str).collect();
         let mut routed: Vec<String> = routes().iter().map(|(path, _)| path.replace("{*", "{")).collect();

@@ -122,8 +122,7 @@ fn simulate() -> Outcome {
 
 /// Runs the randomized tests of the quick tier for longer.
 fn fuzz() -> Outcome {
-    let tests =
-        ["mutated_bytes_are_refused", "no_flipped_bit", "every_reply_is", "no_edit_of_a_device", "a_deletion_ends"];
+    let tests = ["mutated_", "bit_flip_in_", "random_scenarios_reply", "random_edits_of_honest", "del_removes_exactly"];
     let settings =
         [("DOTTED_SEEDS", "10000"), ("DOTTED_FUZZ_SECONDS", "30"), ("DOTTED_FLIPS", "1000"), ("DOTTED_STEPS", "5")];
     run(command(TEST).args(tests).envs(settings))?;

@@ -152,7 +152,7 @@ macro_rules! with_actor {
 }
 
 #[test]
-fn every_test_vector_holds_in_both_directions() {
+fn every_test_vector_encodes_and_decodes() {
     let (contexts, sets, tokens) = (vectors("contexts"), vectors("sets"), vectors("tokens"));
     assert!(contexts.len() >= 8 && sets.len() >= 4 && tokens.len() >= 6);
     contexts.iter().for_each(|vector| with_actor!(check_context, vector));
@@ -161,14 +161,14 @@ fn every_test_vector_holds_in_both_directions() {
 }
 
 #[test]
-fn every_refused_vector_is_refused_at_the_byte_and_for_the_reason_it_names() {
+fn every_invalid_vector_fails_with_the_expected_offset_and_reason() {
     let refused = vectors("refused");
     assert!(refused.len() >= 15);
     refused.iter().for_each(|vector| with_actor!(check_refused, vector));
 }
 
 #[test]
-fn every_refused_token_is_refused_for_the_reason_it_names() {
+fn every_invalid_token_fails_with_the_expected_error() {
     let refused = vectors("refused tokens");
     assert!(refused.len() >= 9);
     for vector in refused {
@@ -208,13 +208,13 @@ quickcheck! {
             && DvvSet::try_from(&set).is_ok_and(|dense| round_trips(&dense)) == versions.is_dense()
     }
 
-    fn equal_sets_are_equal_bytes_and_different_sets_are_not(left: Any, right: Any) -> bool {
+    fn sets_encode_to_equal_bytes_exactly_when_they_are_equal(left: Any, right: Any) -> bool {
         (left.0 == right.0) == (left.0.to_bytes() == right.0.to_bytes())
     }
 }
 
 #[test]
-fn readable_formats_get_text_and_binary_ones_bytes() {
+fn serde_uses_text_for_readable_formats_and_bytes_for_binary_ones() {
     let context: CausalContext<u64> = [Dot::new(7, 3)].into_iter().collect();
     assert_eq!(serde_json::to_string(&context).unwrap(), r#""EQAAAAAAAAAHCQ""#);
     assert_eq!(postcard::to_allocvec(&context).unwrap(), [9, 0, 0, 0, 0, 0, 0, 0, 7, 9]);
@@ -282,7 +282,7 @@ fn mutate(g: &mut Gen, input: &mut Vec<u8>, corpus: &[Vec<u8>]) {
 
 /// A second, or as many as the environment's `DOTTED_FUZZ_SECONDS` says.
 #[test]
-fn mutated_bytes_are_refused_or_decode_to_what_encodes_to_them() {
+fn mutated_bytes_are_refused_or_round_trip() {
     let seconds = std::env::var("DOTTED_FUZZ_SECONDS").map_or(1, |text| text.parse().expect("a number of seconds"));
     let (end, corpus) = (Instant::now() + Duration::from_secs(seconds), corpus());
     let (mut g, mut inputs) = (Gen::new(64), 0u64);

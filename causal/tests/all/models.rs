@@ -339,34 +339,34 @@ fn violated(without: Without, writes: usize) -> BTreeSet<&'static str> {
 
 #[test]
 #[ignore = "long: explores every order of events"]
-fn with_every_guard_nothing_is_lost_comes_back_or_differs() {
+fn with_every_guard_no_write_is_lost_or_revived_and_replicas_converge() {
     assert_eq!(violated(Without::Nothing, 3), BTreeSet::new());
 }
 
 #[test]
-fn a_lease_lost_with_the_tail_lets_a_dot_name_two_writes() {
+fn lease_lost_with_unsynced_data_reuses_a_dot() {
     assert!(violated(Without::DurableLease, 2).contains("a dot names one write"));
 }
 
 #[test]
-fn a_restored_backup_that_goes_on_as_before_lets_a_dot_name_two_writes() {
+fn restored_backup_without_a_new_incarnation_reuses_a_dot() {
     assert!(violated(Without::NewIncarnation, 2).contains("a dot names one write"));
 }
 
 #[test]
 #[ignore = "long: explores every order of events"]
-fn a_read_that_papers_over_a_gap_deletes_what_nobody_read() {
+fn read_context_that_hides_a_gap_deletes_unread_values() {
     assert!(violated(Without::Gaps, 3).contains("no value goes that nobody had read"));
 }
 
 #[test]
 #[ignore = "long: explores every order of events"]
-fn a_write_that_answers_with_the_whole_context_deletes_what_nobody_read() {
+fn write_reply_with_the_whole_context_deletes_unread_values() {
     assert!(violated(Without::OwnWriteContext, 3).contains("no value goes that nobody had read"));
 }
 
 #[test]
-fn replicas_that_compare_contexts_alone_stay_different() {
+fn replicas_that_compare_only_contexts_do_not_converge() {
     assert!(violated(Without::LatticeOrder, 2).contains("two that have merged each other are the same"));
 }
 
@@ -377,7 +377,7 @@ fn a_pruned_context_brings_replaced_values_back() {
 
 #[test]
 #[ignore = "long: explores every order of events"]
-fn a_place_forgotten_without_a_clock_brings_removed_values_back() {
+fn forgetting_an_empty_key_without_a_node_clock_revives_removed_values() {
     assert!(violated(Without::NodeClock, 3).contains("no value comes back"));
 }
 
@@ -455,7 +455,7 @@ impl Model for Shelf {
 }
 
 #[test]
-fn a_token_used_on_another_place_deletes_what_nobody_read() {
+fn token_used_for_another_key_deletes_unread_values() {
     let model = |tokens_name_their_place| Shelf { tokens_name_their_place }.checker().spawn_bfs().join();
     model(true).assert_properties();
     assert!(model(false).discovery("no value goes that nobody had read").is_some());
@@ -483,7 +483,7 @@ impl Undotted {
 }
 
 #[test]
-fn values_without_dots_make_the_outcome_depend_on_the_order() {
+fn values_without_dots_make_sync_depend_on_merge_order() {
     let histories = (0..3).flat_map(|a| (0..3).map(move |b| [(0, a), (1, b)]));
     let histories = histories.map(|entries| entries.into_iter().filter(|(_, n)| *n > 0).collect());
     let states: Vec<Undotted> =

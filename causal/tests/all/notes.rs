@@ -31,7 +31,7 @@ impl World {
 }
 
 #[test]
-fn the_transcript_of_the_readme() {
+fn readme_session_produces_the_documented_output() {
     let world = World::new();
     world.notes("phone", &["write", "shopping", "milk"]);
     world.notes("laptop", &["write", "shopping", "bread"]);
@@ -55,7 +55,7 @@ fn the_transcript_of_the_readme() {
 }
 
 #[test]
-fn an_old_state_that_comes_late_brings_nothing_back() {
+fn syncing_a_stale_state_does_not_revive_a_removed_note() {
     let world = World::new();
     world.notes("phone", &["write", "a", "1"]);
     world.notes("phone", &["sync", "stick"]);
@@ -92,7 +92,7 @@ fn a_device_restored_from_a_copy_loses_nothing_whether_it_syncs_or_writes_first(
 }
 
 #[test]
-fn a_copied_device_is_another_device() {
+fn copied_device_writes_as_a_separate_actor() {
     let world = World::new();
     world.notes("phone", &["write", "a", "1"]);
     world.copy("phone", "clone");
@@ -108,7 +108,7 @@ fn a_copied_device_is_another_device() {
 }
 
 #[test]
-fn commands_at_the_same_time_lose_nothing() {
+fn concurrent_commands_on_one_device_lose_no_write() {
     let world = World::new();
     std::thread::scope(|scope| {
         for n in 0..8 {
@@ -130,7 +130,7 @@ fn a_crash_before_the_rename_leaves_the_state_as_it_was() {
 }
 
 #[test]
-fn damaged_files_and_wrong_commands_are_named() {
+fn damaged_files_and_unknown_commands_are_reported() {
     let world = World::new();
     assert!(world.notes("phone", &["wirte", "a", "1"]).contains("no such command: wirte a 1"));
     world.notes("phone", &["write", "a", "1"]);

@@ -33,7 +33,7 @@ fn two_interleaving_clients_leave_two_siblings_after_a_hundred_and_one_writes() 
 /// The same with the whole context handed back after each write: the dense form suffices, and the next write of one
 /// client replaces what the other has written in between.
 #[test]
-fn a_client_that_is_handed_the_whole_context_overwrites_what_it_has_not_read() {
+fn client_given_the_whole_context_overwrites_unread_values() {
     let mut server = DvvSet::new();
     let mut contexts = [VersionVector::new(), VersionVector::new()];
     for n in 0..101 {
@@ -47,7 +47,7 @@ fn a_client_that_is_handed_the_whole_context_overwrites_what_it_has_not_read() {
 
 /// Preguiça et al. 2012, figure 3: sync of {(r,1), (r,2)} with {(r,3) that has seen (r,1)} leaves (r,2) and (r,3).
 #[test]
-fn sync_drops_only_what_the_other_side_has_seen() {
+fn sync_drops_only_values_that_the_other_side_has_seen() {
     let mut here = place(&[("r", 1), ("r", 2)], &[]);
     here.sync(&place(&[("r", 3)], &[("r", 1)])).unwrap();
     assert_eq!(live(&here), [("r", 2), ("r", 3)]);
@@ -55,14 +55,14 @@ fn sync_drops_only_what_the_other_side_has_seen() {
 }
 
 #[test]
-fn discard_by_the_first_of_two_leaves_the_second() {
+fn discard_of_one_sibling_keeps_the_other() {
     let mut here = place(&[("r", 1), ("r", 2)], &[]);
     here.discard(&dots(&[("r", 1)]));
     assert_eq!(live(&here), [("r", 2)]);
 }
 
 #[test]
-fn join_names_everything_seen_live_or_not() {
+fn context_after_sync_covers_live_and_replaced_dots() {
     let mut here = place(&[("r", 3)], &[("r", 1)]);
     here.sync(&place(&[("s", 2)], &[("s", 1)])).unwrap();
     assert_eq!(*here.context(), dots(&[("r", 1), ("r", 3), ("s", 1), ("s", 2)]));
@@ -70,7 +70,7 @@ fn join_names_everything_seen_live_or_not() {
 
 /// The event of the papers' running example: ((r,3), {(r,2), (s,2)}).
 #[test]
-fn event_counts_on_at_the_coordinator_and_replaces_what_was_read() {
+fn update_mints_the_coordinators_next_dot_and_replaces_the_values_read() {
     let mut minter = Minter::once("r");
     assert_eq!([minter.mint(), minter.mint()].map(|dot| dot.unwrap().counter), [1, 2]);
     let mut here = place(&[("r", 2), ("s", 2)], &[("r", 1), ("s", 1)]);
@@ -81,7 +81,7 @@ fn event_counts_on_at_the_coordinator_and_replaces_what_was_read() {
 
 /// Gonçalves et al. 2015, section 3: a replica that got the second write and not the first does not claim the first.
 #[test]
-fn a_lost_message_leaves_a_gap_that_the_context_does_not_paper_over() {
+fn lost_delta_leaves_a_gap_in_the_context() {
     let mut minter = Minter::once("r");
     let (mut origin, mut replica) = (Siblings::new(), Siblings::new());
     let first = origin.update(&CausalContext::new(), &mut minter, 1).unwrap();
@@ -98,7 +98,7 @@ fn a_lost_message_leaves_a_gap_that_the_context_does_not_paper_over() {
 
 /// A removal mints no dot here, and is news all the same.
 #[test]
-fn a_removal_is_before_and_after_in_the_order_though_the_contexts_are_equal() {
+fn removal_orders_after_the_write_although_their_contexts_are_equal() {
     let here = place(&[("r", 1)], &[]);
     let removed = place(&[], &[("r", 1)]);
     assert_eq!(here.context(), removed.context());
@@ -109,7 +109,7 @@ fn a_removal_is_before_and_after_in_the_order_though_the_contexts_are_equal() {
 /// Dynamo's shopping cart (DeCandia et al. 2007, figure 3), with the servers' names: D1, D2 at Sx; D3 at Sy and D4
 /// at Sz, both from D2; D5 at Sx reconciles.
 #[test]
-fn the_version_evolution_of_the_dynamo_paper() {
+fn dynamo_paper_example_yields_its_siblings_and_version_vector() {
     let [mut x, mut y, mut z] = ["sx", "sy", "sz"].map(Minter::once);
     let mut at_x = Siblings::new();
     at_x.update(&CausalContext::new(), &mut x, "D1").unwrap();

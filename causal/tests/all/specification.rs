@@ -84,7 +84,7 @@ fn pairs<T>(states: &[T]) -> impl Iterator<Item = (&T, &T)> {
 }
 
 #[test]
-fn siblings_join_and_order_are_those_of_histories_on_every_pair_of_three_actors_with_two_events() {
+fn siblings_sync_and_compare_match_causal_histories_on_all_small_pairs() {
     let universe = Universe::new(3, 2);
     let states: Vec<(History, Sparse)> =
         universe.histories().into_iter().map(|state| (state, universe.siblings(state))).collect();
@@ -141,7 +141,7 @@ fn siblings_join_is_a_semilattice_on_every_triple_of_two_actors_with_two_events(
 }
 
 #[test]
-fn the_dense_form_is_the_same_state_under_the_same_operations_on_every_pair() {
+fn dvv_set_operations_match_causal_histories_on_all_small_pairs() {
     let universe = Universe::new(3, 2);
     let states = universe.dense();
     assert_eq!(states.len(), 216, "per actor: none of 1, 1 seen or live, 2 seen with 0, 1 or 2 live");
@@ -165,7 +165,7 @@ fn the_dense_form_is_the_same_state_under_the_same_operations_on_every_pair() {
 }
 
 #[test]
-fn a_set_is_dense_exactly_when_it_can_be_and_changes_form_with_the_state_on_every_pair() {
+fn versions_switch_to_the_dense_form_exactly_when_the_state_allows_it() {
     let universe = Universe::new(2, 2);
     let dense: BTreeSet<(u32, u32)> = universe.dense().iter().map(|(state, _)| (state.live, state.seen)).collect();
     let is_dense = |state: History| dense.contains(&(state.live, state.seen));
@@ -189,7 +189,7 @@ fn a_set_is_dense_exactly_when_it_can_be_and_changes_form_with_the_state_on_ever
 }
 
 #[test]
-fn a_delta_brings_everybody_who_has_seen_what_it_builds_on_as_far_as_the_whole_state_on_every_triple() {
+fn delta_since_a_known_context_has_the_same_effect_as_the_full_state() {
     let universe = Universe::new(2, 2);
     let states = universe.histories();
     for x in &states {
@@ -206,7 +206,7 @@ fn a_delta_brings_everybody_who_has_seen_what_it_builds_on_as_far_as_the_whole_s
 }
 
 #[test]
-fn a_stable_cut_is_what_every_member_has_and_nobody_is_not_everybody() {
+fn stable_cut_is_the_intersection_of_member_clocks_and_empty_without_members() {
     let universe = Universe::new(2, 2);
     let clock = |set| NodeClock::from(universe.context(set));
     for x in universe.sets() {
@@ -224,7 +224,7 @@ fn a_stable_cut_is_what_every_member_has_and_nobody_is_not_everybody() {
 }
 
 #[test]
-fn many_values_that_sort_in_front_of_many_merge_as_the_other_way_round() {
+fn merge_of_two_large_sibling_sets_is_commutative() {
     let values = |actor| (1..=500).map(move |n| (Dot::new(actor, n), (actor, n))).collect::<DotFun<u8, Event>>();
     let [mut left, mut right] = [1, 2].map(|actor| Siblings::from_parts(values(actor), CausalContext::new()));
     let (l, r) = (left.clone(), right.clone());
@@ -236,7 +236,7 @@ fn many_values_that_sort_in_front_of_many_merge_as_the_other_way_round() {
 }
 
 #[test]
-fn stripping_and_filling_gives_the_same_place_with_all_that_the_node_has_seen() {
+fn strip_then_fill_keeps_the_values_and_adds_the_node_clock() {
     let universe = Universe::new(2, 2);
     for state in universe.histories() {
         for clock in universe.sets() {
@@ -251,7 +251,7 @@ fn stripping_and_filling_gives_the_same_place_with_all_that_the_node_has_seen() 
 }
 
 #[test]
-fn comparing_contexts_alone_would_call_hundreds_of_pairs_ordered_that_are_not() {
+fn comparing_only_contexts_wrongly_orders_hundreds_of_pairs() {
     let universe = Universe::new(2, 2);
     let vectors =
         universe.histories().into_iter().filter(|x| VersionVector::try_from(&universe.context(x.seen)).is_ok());
@@ -293,7 +293,7 @@ fn one_dot_with_two_values_is_an_error_in_every_form_and_changes_nothing() {
 }
 
 #[test]
-fn a_minter_that_knows_less_of_itself_than_the_place_or_the_reader_does_is_refused_and_changes_nothing() {
+fn update_fails_with_amnesia_if_the_state_or_context_is_ahead_of_the_minter() {
     let known: CausalContext<&str> = [Dot::new("a", 2)].into_iter().collect();
     let amnesia = |minted| Some(MintError::Amnesia { actor: "a", seen: 2, minted });
     let mut minter = Minter::once("a");
@@ -314,7 +314,7 @@ fn a_minter_that_knows_less_of_itself_than_the_place_or_the_reader_does_is_refus
 }
 
 #[test]
-fn a_counter_that_names_no_event_is_refused_before_anything_is_changed() {
+fn out_of_range_counter_panics_before_any_change() {
     for counter in [0, MAX_COUNTER + 1, u64::MAX] {
         let (mut context, mut vector) = (CausalContext::<u8>::new(), VersionVector::<u8>::new());
         let dot = Dot { actor: 1, counter };
@@ -405,7 +405,7 @@ impl Server {
 }
 
 quickcheck! {
-    fn every_form_keeps_exactly_the_writes_no_other_write_had_seen(steps: Vec<Step>) -> bool {
+    fn every_representation_keeps_exactly_the_writes_not_seen_by_a_later_write(steps: Vec<Step>) -> bool {
         let mut servers: [Server; 3] = Default::default();
         let mut minters = [0, 1, 2].map(Minter::once);
         let mut reads: Vec<(Events, VersionVector<u8>)> = vec![Default::default()];

@@ -163,7 +163,7 @@ fn expand(input: &DeriveInput) -> syn::Result<TokenStream> {
 #[cfg(test)]
 mod tests {
     #[test]
-    fn a_struct_that_would_lose_data_is_refused_with_the_cause() {
+    fn derive_rejects_types_that_would_lose_data_and_gives_the_cause() {
         for (source, cause) in [
             ("struct T { a: A }", "add a field `unknown: crdt::Unknown`"),
             ("struct T(A);", "named fields"),

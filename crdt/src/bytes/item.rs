@@ -312,7 +312,7 @@ mod tests {
     }
 
     quickcheck! {
-        fn keys_are_ordered_by_their_bytes(texts: (String, String), bytes: (Vec<u8>, Vec<u8>), numbers: (i64, i64)) -> bool {
+        fn encoded_keys_sort_like_their_values(texts: (String, String), bytes: (Vec<u8>, Vec<u8>), numbers: (i64, i64)) -> bool {
             let zeros = |bytes: &Vec<u8>| bytes.iter().map(|byte| byte % 3).collect::<Vec<u8>>();
             is_in_order(&texts.0, &texts.1)
                 && is_in_order(&bytes.0, &bytes.1)
@@ -322,7 +322,7 @@ mod tests {
                 && is_in_order(&(texts.0.chars().next(), numbers.0 > 0), &(texts.1.chars().next(), numbers.1 > 0))
         }
 
-        fn items_come_back_after_any_smaller_one(texts: (String, String), numbers: (i64, i64), chars: (char, char)) -> bool {
+        fn items_round_trip_when_encoded_relative_to_a_smaller_item(texts: (String, String), numbers: (i64, i64), chars: (char, char)) -> bool {
             comes_back(&texts.0, &texts.1)
                 && comes_back(&numbers.0, &numbers.1)
                 && comes_back(&(numbers.0 as u64), &(numbers.1 as u64))

@@ -216,7 +216,7 @@ mod tests {
     }
 
     #[test]
-    fn one_form_of_a_number_is_its_own() {
+    fn canonical_accepts_only_the_normalized_text_of_a_number() {
         for own in ["0", "-0.5", "12.25", "9223372036854775807"] {
             assert!(Decimal::canonical(own.as_bytes()).is_some(), "{own}");
         }
@@ -226,7 +226,7 @@ mod tests {
     }
 
     quickcheck! {
-        fn a_decimal_is_what_its_text_and_its_parts_say(whole: i64, part: i64) -> bool {
+        fn decimal_round_trips_through_text_and_parts(whole: i64, part: i64) -> bool {
             let part = part % 100_000_000_000_000_000;
             match Decimal::from_parts(whole, part) {
                 Some(it) => it.to_string().parse() == Ok(it) && Decimal::from_parts(it.whole(), it.part()) == Some(it),

@@ -157,7 +157,7 @@ mod tests {
     /// A node counts to 8, and its tally of 7 is lost with its disk. Nothing then replaces the tally of 6, which must
     /// not be added to that of 8.
     #[test]
-    fn of_a_run_whose_middle_was_lost_the_latest_tally_counts() {
+    fn only_the_latest_tally_counts_when_an_intermediate_one_was_lost() {
         let tally = |total: i64| Tally { run: 24, total: total.into(), reset: Mark::default() };
         let (six, eight, other) = (Dot::new(1, 84), Dot::new(1, 99), Dot::new(2, 13));
         let others = Tally { run: 9, total: 2.into(), reset: Mark::default() };

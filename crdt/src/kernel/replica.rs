@@ -377,7 +377,7 @@ mod tests {
     }
 
     #[test]
-    fn a_replica_restored_from_a_copy_is_told_so_and_goes_on_under_another_name() {
+    fn replica_restored_from_a_backup_reports_amnesia_and_renews_its_actor() {
         let open = || Minter::open(Lives("a")).unwrap();
         let mut before = Replica::<MvRegister<&str, u8>>::new(open());
         let delta = before.edit(|register| register.write(1)).unwrap();
@@ -409,7 +409,7 @@ mod tests {
     }
 
     #[test]
-    fn half_a_step_is_no_step_even_if_its_error_is_swallowed() {
+    fn failed_write_is_rolled_back_even_if_its_error_is_ignored() {
         let minter = Minter::open(Full(false)).unwrap().with_block(1);
         let mut register = Replica::<MvRegister<u8, u8>>::new(minter);
         let _ = register.edit(|register| register.write(7)).unwrap();
@@ -422,7 +422,7 @@ mod tests {
     }
 
     #[test]
-    fn an_edit_that_fails_changes_nothing_and_leaves_no_hole() {
+    fn failed_edit_changes_nothing_and_leaves_no_gap_in_the_context() {
         let mut register = Replica::<MvRegister<&str, u8>>::new(Minter::once("a"));
         for n in 0..10 {
             let _ = register.edit(|register| register.write(n)).unwrap();
@@ -439,7 +439,7 @@ mod tests {
 
     /// A failed edit mints dots that no replica can have seen. They once hid a second replica with the same actor.
     #[test]
-    fn a_twin_is_found_out_also_after_an_edit_that_failed() {
+    fn duplicate_actor_is_detected_after_a_failed_edit() {
         let [mut a, mut twin] = ["a", "a"].map(|name| Replica::<MvRegister<&str, u8>>::new(Minter::once(name)));
         let failed = a.edit(|register| register.write(9).and(Err::<(), _>(Error::Overflow)));
         assert_eq!(failed.err(), Some(Error::Overflow));
@@ -454,7 +454,7 @@ mod tests {
 
     /// The old value was once discarded before the dot for its replacement was minted.
     #[test]
-    fn without_a_dot_nothing_is_replaced_even_if_the_error_is_swallowed() {
+    fn failed_mint_keeps_the_old_value_even_if_its_error_is_ignored() {
         let mut counter = Replica::<Counter<u8>>::new(with_dots(3));
         let mut best = Replica::<MaxRegister<u8, u8>>::new(with_dots(1));
         for _ in 0..5 {

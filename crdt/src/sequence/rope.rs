@@ -575,7 +575,7 @@ mod tests {
 
     quickcheck! {
         /// Against a plain vector, step by step; small fan-outs are reached by many items.
-        fn it_is_a_vector_that_counts(steps: Vec<(u8, u16, u8)>, filled: u16) -> bool {
+        fn rope_matches_a_vector_model_in_items_weights_and_ranks(steps: Vec<(u8, u16, u8)>, filled: u16) -> bool {
             let (mut rope, mut model, mut leaf_of) = (Rope::default(), Vec::new(), BTreeMap::new());
             let fill = (0..filled % 3_000).map(|at| (0, if at % 2 == 0 { u16::MAX } else { at * 7 }, 1));
             for (name, (kind, at, weight)) in fill.chain(steps).enumerate() {
@@ -623,7 +623,7 @@ mod tests {
         }
 
         /// Names come and go, and are found among thousands.
-        fn what_is_sorted_is_found(steps: Vec<(u16, bool)>, seed: u32) -> bool {
+        fn search_in_a_sorted_rope_matches_a_btree_set_model(steps: Vec<(u16, bool)>, seed: u32) -> bool {
             let (mut rope, mut model) = (Rope::default(), std::collections::BTreeSet::new());
             let drawn = (0..4_000u32).map(|n| {
                 let n = (n ^ seed).wrapping_mul(0x9e37_79b9);

@@ -236,7 +236,7 @@ mod tests {
     }
 
     #[test]
-    fn places_go_so_deep_and_no_deeper() {
+    fn nesting_beyond_max_depth_is_refused() {
         let mut document = Replica::<Document<u64>>::new(Minter::once(1));
         let _ = document.edit(|place| nest(place, MAX_DEPTH)).unwrap();
         let bytes = document.state().to_bytes();
@@ -247,7 +247,7 @@ mod tests {
 
     /// Each level takes nine bytes, and the stack that reads it many more.
     #[test]
-    fn bytes_that_go_deeper_are_refused_before_they_end() {
+    fn decoding_refuses_too_deep_nesting_before_reading_all_input() {
         let mut bytes = State::<Document<u64>>::new().to_bytes();
         bytes.truncate(bytes.len() - 6); // without the six empty boxes
         for _ in 0..10_000 {

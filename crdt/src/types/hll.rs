@@ -219,7 +219,7 @@ mod tests {
     }
 
     #[test]
-    fn a_state_has_one_form_whichever_way_it_grew() {
+    fn merged_halves_equal_the_sketch_built_directly() {
         let (mut one, mut other, mut again) = (Hll::default(), Hll::default(), Hll::default());
         for n in 0..3 * MAX_SPARSE as u64 {
             let half = if n % 2 == 0 { &mut one } else { &mut other };

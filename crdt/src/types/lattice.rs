@@ -472,7 +472,7 @@ mod tests {
     use crate::Error;
 
     #[test]
-    fn an_owner_that_was_restored_from_a_copy_is_told_so_and_nothing_is_changed() {
+    fn counter_restored_from_a_backup_reports_amnesia_and_changes_nothing() {
         let mut a = Owner::<&str, GCounter<&str>>::new("a");
         let backup = a.state().clone();
         let delta = a.add(5).unwrap();
@@ -485,7 +485,7 @@ mod tests {
     }
 
     #[test]
-    fn totals_end_with_an_error_and_nothing_is_changed() {
+    fn counter_overflow_is_an_error_and_changes_nothing() {
         let mut up = Owner::<u8, PnCounter<u8>>::new(1);
         up.add(i64::MAX / 2).unwrap();
         let before = up.state().clone();

@@ -181,7 +181,7 @@ mod tests {
 
     /// The stamp once stood in the key alone, where the clock did not see it.
     #[test]
-    fn a_reply_comes_after_what_it_answers_whatever_the_wall_clocks_show() {
+    fn append_sorts_after_seen_entries_despite_clock_skew() {
         let [mut a, mut b] = ["a", "b"].map(replica);
         b.apply(&a.edit_at(2_000_000, |log| log.append("first")).unwrap()).unwrap();
         let _ = b.edit_at(1_000, |log| log.append("reply")).unwrap();
@@ -202,7 +202,7 @@ mod tests {
     }
 
     #[test]
-    fn a_range_and_a_trim_go_by_stamp() {
+    fn between_and_trim_select_entries_by_timestamp() {
         let mut a = replica("a");
         for (wall_ms, entry) in [(1, "one"), (2, "two"), (3, "three")] {
             let _ = a.edit_at(wall_ms, |log| log.append(entry)).unwrap();
@@ -215,7 +215,7 @@ mod tests {
     }
 
     #[test]
-    fn a_reader_goes_on_where_it_was_with_a_cursor_that_was_kept_as_bytes() {
+    fn serialized_cursor_resumes_at_the_next_entry() {
         let mut log = Replica::<Log<u64, u8>>::new(Minter::once(1));
         let _ = log.edit(|log| log.append(1)).unwrap();
         let mut cursor = Cursor::default();

@@ -32,10 +32,10 @@ macro_rules! each {
 }
 
 each! {
-    registers_arrive_as_they_were_sent: MvRegister<Site, u8>, LwwRegister<Site, u8>, MaxRegister<Site, u8>, MinRegister<Site, u8>;
-    flags_arrive_as_they_were_sent: EwFlag<Site>, DwFlag<Site>, Expiring<EwFlag<Site>>;
-    sets_arrive_as_they_were_sent: AwSet<Site, u8>, RwSet<Site, u8>, LwwSet<Site, u8>;
-    numbers_arrive_as_they_were_sent: Counter<Site>, Num<Site>, ZSet<Site, u8>;
-    sequences_arrive_as_they_were_sent: Log<Site, u8>, Seq<Site, u8>;
-    documents_arrive_as_they_were_sent: Document<Site>;
+    registers_round_trip_through_bytes: MvRegister<Site, u8>, LwwRegister<Site, u8>, MaxRegister<Site, u8>, MinRegister<Site, u8>;
+    flags_round_trip_through_bytes: EwFlag<Site>, DwFlag<Site>, Expiring<EwFlag<Site>>;
+    sets_round_trip_through_bytes: AwSet<Site, u8>, RwSet<Site, u8>, LwwSet<Site, u8>;
+    numbers_round_trip_through_bytes: Counter<Site>, Num<Site>, ZSet<Site, u8>;
+    sequences_round_trip_through_bytes: Log<Site, u8>, Seq<Site, u8>;
+    documents_round_trip_through_bytes: Document<Site>;
 }

@@ -9,25 +9,25 @@ fn holds<T: Subject>() {
 }
 
 #[test]
-fn a_sorted_set_is_a_map_of_numbers_in_their_order() {
+fn sorted_set_matches_its_specification_plain_and_nested() {
     holds::<Typed<ZSet<Site, u8>>>();
     holds::<Typed<Nested<ZSet<Site, u8>>>>();
 }
 
 #[test]
-fn a_place_of_a_document_is_whatever_was_written_there() {
+fn document_matches_its_specification_plain_and_nested() {
     holds::<Typed<Document<Site>>>();
     holds::<Typed<Nested<Document<Site>>>>();
 }
 
 #[test]
-fn a_grow_only_set_and_a_hyperloglog_are_the_union_of_what_is_visible() {
+fn grow_only_set_and_hyperloglog_are_the_union_of_visible_adds() {
     holds::<Owned<GSet<u8>>>();
     holds::<Owned<Hll>>();
 }
 
 #[test]
-fn ranks_are_right_in_a_set_of_many() {
+fn ranks_in_a_large_sorted_set_match_a_sorted_vector() {
     let mut board = Replica::<ZSet<u8, u32>>::new(Minter::once(1));
     for member in 0..2_000u32 {
         let _ = board.edit(|board| board.set(member, i64::from(member * 7 % 100))).unwrap();

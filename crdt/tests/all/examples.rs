@@ -14,7 +14,7 @@ fn output(example: &str) -> String {
 }
 
 #[test]
-fn the_transcripts_of_the_readme() {
+fn examples_print_the_output_shown_in_the_readme() {
     let readme = include_str!("../../README.md");
     for example in ["cart", "inventory", "typing", "trip"] {
         let output = output(example);

@@ -147,7 +147,7 @@ impl Subject for VectorMap {
 }
 
 #[test]
-fn a_vector_per_entry_loses_resets() {
+fn harness_catches_a_version_vector_per_map_entry_losing_removals() {
     let failure = caught::<VectorMap>();
     println!("{failure}");
     assert!(failure.steps.len() <= 4 && failure.to_string().contains("Remove"), "{failure}");
@@ -208,7 +208,7 @@ impl Specified for Folding {
 }
 
 #[test]
-fn a_fold_undoes_a_reset() {
+fn harness_catches_a_counter_whose_folded_increments_undo_a_reset() {
     let failure = caught::<Typed<Folding>>();
     println!("{failure}");
     assert!(failure.law.contains("should read") && failure.steps.len() <= 6, "{failure}");
@@ -288,7 +288,7 @@ impl Subject for WholeClock {
 }
 
 #[test]
-fn a_tag_of_the_whole_clock_is_not_a_dot() {
+fn harness_catches_a_set_tagged_with_whole_clocks_instead_of_dots() {
     println!("{}", caught::<WholeClock>());
 }
 
@@ -360,7 +360,7 @@ impl Subject for Restarting {
 }
 
 #[test]
-fn a_nested_counter_that_restarts_loses_what_is_written_after_a_removal() {
+fn harness_catches_a_write_counter_that_restarts_after_a_removal() {
     println!("{}", caught::<Restarting>());
 }
 
@@ -445,7 +445,7 @@ impl<const N: u8> Specified for Tampered<N> {
 }
 
 #[test]
-fn a_join_with_any_branch_tampered_with_is_caught() {
+fn harness_catches_a_bug_in_any_branch_of_join() {
     assert!(Mode::ALL.into_iter().all(|mode| find::<Typed<Tampered<0>>>(mode, 300).is_none()), "the real one holds");
     println!("{}\n{}", caught::<Typed<Tampered<1>>>(), caught::<Typed<Tampered<2>>>());
     println!("{}\n{}", caught::<Typed<Tampered<3>>>(), caught::<Typed<Tampered<4>>>());
@@ -485,7 +485,7 @@ impl Specified for Four {
 
 /// With only three distinct commands per run, a type with room for three would never be full.
 #[test]
-fn what_has_room_for_some_is_filled_beyond_it() {
+fn harness_overfills_a_type_with_a_fixed_capacity() {
     for mode in [Mode::States, Mode::Causal, Mode::Crashes] {
         assert!(find::<Typed<Four>>(mode, 1_000).is_some(), "{mode:?}");
     }
@@ -514,7 +514,7 @@ impl Specified for Unreadable {
 }
 
 #[test]
-fn what_panics_when_it_is_read_is_drawn_and_cut_down_too() {
+fn harness_shrinks_and_reports_a_panic_in_read() {
     let failure = find::<Typed<Unreadable>>(Mode::Causal, 100).unwrap();
     assert!(failure.law.contains("a forgotten case") && failure.steps.len() == 3, "{failure}");
     assert!(failure.to_string().contains("panics"), "{failure}");
@@ -543,7 +543,7 @@ impl Specified for Refusing {
 
 #[test]
 #[should_panic(expected = "nothing was checked")]
-fn a_type_that_refuses_everything_passes_nothing() {
+fn harness_fails_a_type_that_refuses_every_command() {
     check::<Typed<Refusing>>(Mode::Causal, 10);
 }
 
@@ -578,7 +578,7 @@ impl Subject for Stubborn {
 }
 
 #[test]
-fn a_diagram_has_the_merges_that_failed_and_its_steps_can_be_replayed() {
+fn failure_diagram_shows_the_failed_merges_and_can_be_replayed() {
     let failure = caught::<Stubborn>();
     let (text, page) = (failure.to_string(), failure.to_html());
     assert!(text.starts_with("merge is not commutative") && text.matches("<- state of").count() == 2, "{text}");

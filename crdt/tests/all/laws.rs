@@ -37,28 +37,28 @@ macro_rules! each {
 }
 
 #[test]
-fn grow_only_and_positive_negative_counters_are_the_sum_of_what_is_visible() {
+fn grow_only_and_pn_counters_are_the_sum_of_visible_increments() {
     holds::<Owned<GCounter<Site>>>();
     holds::<Owned<PnCounter<Site>>>();
 }
 
 #[test]
-fn a_bounded_counter_is_the_sum_of_what_is_visible_and_never_below_zero() {
+fn bounded_counter_is_the_sum_of_visible_changes_and_never_negative() {
     holds::<Owned<BoundedCounter<Site>>>();
 }
 
 each! {
-    a_register_shows_all_writes_that_no_other_has_seen: MvRegister<Site, u8>,
-    a_last_writer_wins_register_shows_the_latest_of_these: LwwRegister<Site, u8>,
+    multi_value_register_shows_all_concurrent_writes: MvRegister<Site, u8>,
+    lww_register_shows_the_latest_concurrent_write: LwwRegister<Site, u8>,
     a_max_register_shows_the_greatest: MaxRegister<Site, u8>,
     a_min_register_shows_the_smallest: MinRegister<Site, u8>,
     enable_wins: EwFlag<Site>,
     disable_wins: DwFlag<Site>,
     a_concurrent_add_wins: AwSet<Site, u8>,
     a_concurrent_remove_wins: RwSet<Site, u8>,
-    what_was_said_last_of_an_element_holds: LwwSet<Site, u8>,
+    lww_set_follows_the_latest_add_or_remove_of_an_element: LwwSet<Site, u8>,
     a_counter_is_exactly_the_increments_no_visible_reset_has_seen: Counter<Site>,
-    a_number_is_what_was_set_last_and_the_increments_nothing_has_replaced: Num<Site>,
-    a_log_is_in_one_order: Log<Site, u8>,
-    the_longest_deadline_wins_and_none_beats_all: Expiring<EwFlag<Site>>,
+    number_is_the_latest_set_plus_the_increments_not_replaced: Num<Site>,
+    log_has_the_same_order_on_all_replicas: Log<Site, u8>,
+    latest_expiry_wins_and_no_expiry_beats_any: Expiring<EwFlag<Site>>,
 }

@@ -129,7 +129,7 @@ fn scores_and_ttls_follow_their_rules() {
 }
 
 #[test]
-fn a_label_that_an_earlier_release_has_copied_to_another_entry_means_nothing() {
+fn label_copied_to_another_entry_by_an_older_release_is_ignored() {
     let (value, own, next) = (Dot::new("a", 1), Dot::new("a", 2), Dot::new("a", 3));
     for label in [Label::Blind, Label::ValueTtl(value), Label::Expired(Hlc(1 << 57))] {
         let entry =
@@ -149,7 +149,7 @@ fn concurrent_increments_add_up_beyond_64_bits() {
 }
 
 quickcheck! {
-    fn a_push_lands_beyond_what_it_has_seen_and_what_was_pushed_earlier(seen: u64, earlier: u32, later: u32) -> bool {
+    fn pushed_element_ranks_beyond_seen_elements_and_earlier_pushes(seen: u64, earlier: u32, later: u32) -> bool {
         let (earlier, later) = (Hlc(earlier.into()), Hlc(u64::from(earlier) + u64::from(later) + 1));
         rank::last(Some(seen), later).is_none_or(|it| it > seen && Some(it) > rank::last(None, earlier))
             && rank::first(Some(seen), later).is_none_or(|it| it < seen && Some(it) < rank::first(None, earlier))

@@ -10,7 +10,7 @@ fn holds<T: Subject>() {
 
 #[test]
 #[ignore = "long: many schedules"]
-fn a_sequence_stands_as_in_the_tree_of_fugue() {
+fn sequence_order_matches_the_fugue_tree() {
     holds::<Typed<Seq<Site, u8>>>();
 }
 
@@ -46,7 +46,7 @@ fn two_people_typing_at_one_spot_do_not_interleave_forwards_or_backwards() {
 }
 
 #[test]
-fn an_index_outside_is_an_error_and_nothing_is_changed() {
+fn out_of_range_index_is_an_error_and_changes_nothing() {
     let mut text = replica("a");
     let _ = text.edit(|text| text.push("abc")).unwrap();
     let before = text.state().clone();
@@ -61,7 +61,7 @@ fn an_index_outside_is_an_error_and_nothing_is_changed() {
 
 /// News from the end backwards: all wait for the first, and then all come at once.
 #[test]
-fn what_arrives_before_its_anchors_waits_for_them() {
+fn insert_that_arrives_before_its_anchors_is_buffered_until_they_arrive() {
     let [mut a, mut b] = ["a", "b"].map(replica);
     let news: Vec<_> = (0..500).map(|n| a.edit(|text| text.insert(n / 2, &n.to_string())).unwrap()).collect();
     for delta in news[1..].iter().rev() {
@@ -75,7 +75,7 @@ fn what_arrives_before_its_anchors_waits_for_them() {
 /// A difference once spoke of removed characters by their dots alone: whoever had never had them could not place what
 /// stands beside them, and was never told again.
 #[test]
-fn a_difference_made_for_one_replica_does_no_harm_to_another() {
+fn diff_made_for_one_replica_is_safe_to_apply_to_another() {
     let [mut a, mut b, mut c] = ["a", "b", "c"].map(replica);
     b.apply(&a.edit(|text| text.push("x")).unwrap()).unwrap();
     let _ = a.edit(|text| text.push("y")).unwrap();
@@ -86,7 +86,7 @@ fn a_difference_made_for_one_replica_does_no_harm_to_another() {
 }
 
 #[test]
-fn a_group_is_the_same_whichever_way_it_was_made() {
+fn grouping_deltas_is_commutative() {
     let [mut a, mut b] = ["a", "b"].map(replica);
     let (one, other) = (a.edit(|text| text.push("x")).unwrap(), b.edit(|text| text.push("y")).unwrap());
     let [mut forwards, mut backwards] = [one.clone(), other.clone()];
@@ -96,7 +96,7 @@ fn a_group_is_the_same_whichever_way_it_was_made() {
 }
 
 #[test]
-fn what_waits_for_its_place_is_cleared_with_the_rest() {
+fn clear_also_removes_buffered_inserts() {
     let [mut a, mut b] = ["a", "b"].map(replica);
     let [first, second] = ["12", "34"].map(|part| a.edit(|text| text.push(part)).unwrap());
     b.apply(&second).unwrap();
@@ -107,7 +107,7 @@ fn what_waits_for_its_place_is_cleared_with_the_rest() {
 
 /// Clearing once noted as removed what the same edit had removed already, in a run of its own.
 #[test]
-fn what_was_removed_in_the_same_edit_is_not_cleared_again() {
+fn clear_does_not_remove_again_characters_removed_in_the_same_edit() {
     let [mut a, mut b] = ["a", "b"].map(replica);
     b.apply(&a.edit(|text| text.push("abcde")).unwrap()).unwrap();
     let steps = |text: &mut crdt::Edit<'_, Text<&'static str>>| {
@@ -123,7 +123,7 @@ fn what_was_removed_in_the_same_edit_is_not_cleared_again() {
 
 quickcheck::quickcheck! {
     /// However many steps an edit has, it reads as the same steps one by one on a string.
-    fn an_edit_of_many_steps_is_its_steps(before: String, steps: Vec<(u8, u8, String)>) -> bool {
+    fn multi_step_edit_matches_the_same_steps_on_a_string(before: String, steps: Vec<(u8, u8, String)>) -> bool {
         let mut text = replica("a");
         let mut model: Vec<char> = before.chars().collect();
         let _ = text.edit(|text| text.push(&before)).unwrap();
@@ -149,7 +149,7 @@ quickcheck::quickcheck! {
 /// Two offline devices both insert at the head. Merging and loading must not compare each element of one with all of
 /// the other.
 #[test]
-fn what_two_devices_put_before_all_else_merges_whole() {
+fn many_concurrent_inserts_at_the_head_merge_without_interleaving() {
     const EACH: u64 = 20_000;
     let [mut a, mut b] = [1, 2].map(|actor| Replica::<Seq<u64, u64>>::new(Minter::once(actor)));
     for n in 0..EACH {

@@ -168,12 +168,12 @@ macro_rules! each {
 }
 
 each! {
-    registers_read_alike_in_memory_and_in_records: MvRegister<Site, u8>, LwwRegister<Site, u8>, MaxRegister<Site, u8>, MinRegister<Site, u8>;
-    flags_read_alike_in_memory_and_in_records: EwFlag<Site>, DwFlag<Site>, Expiring<EwFlag<Site>>;
-    sets_read_alike_in_memory_and_in_records: AwSet<Site, u8>, RwSet<Site, u8>, LwwSet<Site, u8>;
-    numbers_read_alike_in_memory_and_in_records: Counter<Site>, Num<Site>, ZSet<Site, u8>;
-    sequences_read_alike_in_memory_and_in_records: Log<Site, u8>, Seq<Site, u8>;
-    documents_read_alike_in_memory_and_in_records: Document<Site>;
+    stored_registers_match_in_memory_ones: MvRegister<Site, u8>, LwwRegister<Site, u8>, MaxRegister<Site, u8>, MinRegister<Site, u8>;
+    stored_flags_match_in_memory_ones: EwFlag<Site>, DwFlag<Site>, Expiring<EwFlag<Site>>;
+    stored_sets_match_in_memory_ones: AwSet<Site, u8>, RwSet<Site, u8>, LwwSet<Site, u8>;
+    stored_numbers_match_in_memory_ones: Counter<Site>, Num<Site>, ZSet<Site, u8>;
+    stored_sequences_match_in_memory_ones: Log<Site, u8>, Seq<Site, u8>;
+    stored_documents_match_in_memory_ones: Document<Site>;
 }
 
 /// A lattice in both forms.
@@ -238,7 +238,7 @@ impl<L: SpecifiedLattice + LatticeBytes> Subject for BothGrow<L> {
 }
 
 #[test]
-fn what_only_grows_reads_alike_in_memory_and_in_records() {
+fn stored_lattices_match_in_memory_ones() {
     fn grows<L: SpecifiedLattice + LatticeBytes>() {
         Mode::ALL.into_iter().for_each(|mode| check::<BothGrow<L>>(mode, 40));
     }
@@ -250,7 +250,7 @@ fn what_only_grows_reads_alike_in_memory_and_in_records() {
 }
 
 #[test]
-fn a_part_more_of_what_only_grows_costs_a_look_up_and_a_record() {
+fn stored_lattice_costs_one_read_and_one_write_per_added_element() {
     let mut set = StoredLattice::<GSet<u64>, _>::open(Counting::default(), b"").unwrap();
     set.apply(&(0..20_000).collect()).unwrap();
     let (reads, written) = (set.records().reads.get(), set.records().written);
@@ -309,7 +309,7 @@ impl Records for Counting {
 }
 
 #[test]
-fn an_element_more_costs_a_look_up_and_two_small_records_whatever_the_size() {
+fn set_add_costs_one_read_and_two_small_writes_at_any_size() {
     let mut set = Stored::<AwSet<u64, u64>, _>::open(Counting::default(), b"", Minter::once(1)).unwrap();
     let _ = set.edit(|set| (0..50_000u64).try_for_each(|element| set.add(element))).unwrap();
     let records = set.into_records();
@@ -324,7 +324,7 @@ fn an_element_more_costs_a_look_up_and_two_small_records_whatever_the_size() {
 
 /// A draft that is run again takes its dots back; once these were those of the edit before, which was done.
 #[test]
-fn edits_one_after_the_other_never_give_one_dot_twice() {
+fn consecutive_edits_never_reuse_a_dot() {
     let mut set = Stored::<AwSet<u64, u64>, _>::open(Memory::new(), b"", Minter::once(1)).unwrap();
     for element in 0..5u64 {
         let delta = set.edit(|set| set.add(element)).unwrap();
@@ -333,7 +333,7 @@ fn edits_one_after_the_other_never_give_one_dot_twice() {
 }
 
 #[test]
-fn objects_whose_names_begin_alike_do_not_meet() {
+fn objects_with_a_common_name_prefix_stay_separate() {
     let mut records = Memory::new();
     for name in [&b"list:sho"[..], b"list:shop", b"list:shopping"] {
         let mut set = Stored::<AwSet<u64, u64>, _>::open(records, name, Minter::once(1)).unwrap();
@@ -346,7 +346,7 @@ fn objects_whose_names_begin_alike_do_not_meet() {
 
 /// An edit that looks at what is there sees all of it, however much of it was loaded before.
 #[test]
-fn what_an_edit_looks_at_is_there() {
+fn current_inside_an_edit_sees_stored_elements() {
     let mut set = Stored::<AwSet<u64, u64>, _>::open(Memory::new(), b"", Minter::once(1)).unwrap();
     let _ = set.edit(|set| set.add(1u64)).unwrap();
     let mut saw = false;
@@ -361,7 +361,7 @@ fn what_an_edit_looks_at_is_there() {
 
 /// A read that fails in the middle of an edit, and then a new name: the dots of the old one are not used again.
 #[test]
-fn after_a_read_that_failed_and_a_renewal_the_old_dots_are_gone() {
+fn renewal_after_a_failed_read_mints_only_dots_of_the_new_actor() {
     struct Lives(u64);
     impl Lease<u64> for Lives {
         type Error = NoSuccessor;
@@ -387,7 +387,7 @@ fn after_a_read_that_failed_and_a_renewal_the_old_dots_are_gone() {
 }
 
 #[test]
-fn removing_a_key_loads_what_is_under_it() {
+fn removing_a_map_key_loads_only_its_own_records() {
     type Carts = AwMap<u64, AwSet<u64, u64>>;
     let mut carts = Stored::<Carts, _>::open(Counting::default(), b"", Minter::once(1)).unwrap();
     let _ = carts.edit(|carts| (0..100u64).try_for_each(|cart| carts.at(cart).add(cart))).unwrap();
@@ -404,7 +404,7 @@ fn removing_a_key_loads_what_is_under_it() {
 
 /// A box whose only place has the path of the box: that it was asked for once hid that it was emptied.
 #[test]
-fn a_box_of_one_place_is_emptied_in_records_too() {
+fn clear_empties_a_stored_box_with_a_single_record() {
     #[derive(Clone, Debug, Default, PartialEq)]
     struct Flagged {
         flag: crdt::Boxed<crdt::DotSet<u64>>,
@@ -456,7 +456,7 @@ fn type_a_bit(note: &mut crdt::Edit<'_, Note>, seed: u64) -> Result<(), Error<u6
 
 /// Two people type, one in memory and one in records, and their news comes late and in any order.
 #[test]
-fn a_long_text_reads_alike_in_memory_and_in_records() {
+fn long_stored_text_matches_the_in_memory_one() {
     for seed in 1..=6 {
         let mut dice = Dice(seed);
         let mut here = Replica::<Note>::new(Minter::once(1));
@@ -499,7 +499,7 @@ fn a_long_text_reads_alike_in_memory_and_in_records() {
 }
 
 #[test]
-fn a_long_ranking_reads_alike_in_memory_and_in_records() {
+fn large_stored_sorted_set_matches_the_in_memory_one() {
     type Board = ZSet<u64, u64>;
     let mut dice = Dice(5);
     let mut here = Replica::<Board>::new(Minter::once(1));
@@ -558,7 +558,7 @@ fn cost_of_an_element(list: &mut Stored<Seq<u64, u64>, Counting>) -> [usize; 3] 
 }
 
 #[test]
-fn an_element_more_in_a_long_list_costs_a_record_for_each_level_of_a_tree() {
+fn insert_into_a_long_list_touches_a_few_records_per_tree_level() {
     let mut list = Stored::<Seq<u64, u64>, _>::open(Counting::default(), b"", Minter::once(1)).unwrap();
     for round in 0..150u64 {
         // Every element is a run of its own: backwards, none goes on where another ended.
@@ -596,7 +596,7 @@ fn a_tree_with_a_damaged_node_is_refused_and_nothing_is_changed() {
 
 /// The entry of a ranking of which one member was loaded, and removed, once seemed to be empty: all of it was removed.
 #[test]
-fn a_member_less_leaves_the_others_of_a_ranking_in_a_map() {
+fn removing_one_member_of_a_nested_sorted_set_keeps_the_others() {
     type Boards = AwMap<u8, ZSet<u64, u64>>;
     let mut boards = Stored::<Boards, _>::open(Memory::new(), b"x", Minter::once(1)).unwrap();
     let _ = boards.edit(|boards| (0..5u64).try_for_each(|n| boards.at(1).set(n, n as i64))).unwrap();
@@ -614,7 +614,7 @@ fn a_member_less_leaves_the_others_of_a_ranking_in_a_map() {
 
 /// Where something was found last was looked at first, and that was elsewhere in the trial than when it was done.
 #[test]
-fn what_was_tried_out_is_what_is_done() {
+fn edit_with_distant_inserts_needs_no_records_beyond_its_trial_run() {
     let mut list = Stored::<Seq<u64, String>, _>::open(Memory::new(), b"x", Minter::once(1)).unwrap();
     let large = || ["e".repeat(100)];
     let _ = list.edit(|list| (0..100).try_for_each(|_| list.push("e".repeat(100)))).unwrap();
@@ -624,7 +624,7 @@ fn what_was_tried_out_is_what_is_done() {
 }
 
 #[test]
-fn a_tree_without_its_head_is_refused() {
+fn tree_without_its_head_record_is_refused() {
     let mut list = Stored::<Seq<u64, u64>, _>::open(Memory::new(), b"x", Minter::once(1)).unwrap();
     let _ = list.edit(|list| (0..50u64).try_for_each(|n| list.insert(0, [n]))).unwrap();
     let mut board = Stored::<ZSet<u64, u64>, _>::open(Memory::new(), b"x", Minter::once(1)).unwrap();
@@ -640,7 +640,7 @@ fn a_tree_without_its_head_is_refused() {
 
 /// What a change needs of a tree is missed a level at a time, and not a node at a time.
 #[test]
-fn many_elements_at_once_cost_as_many_rounds_as_a_tree_is_high() {
+fn bulk_read_or_remove_takes_one_load_round_per_tree_level() {
     let mut list = Replica::<Seq<u64, u64>>::new(Minter::once(1));
     let _ = list.edit(|list| (0..4_000u64).try_for_each(|n| list.insert(0, [n]))).unwrap();
     let mut stored = Stored::<Seq<u64, u64>, _>::open(Counting::default(), b"", Minter::once(2)).unwrap();
@@ -671,7 +671,7 @@ fn many_elements_at_once_cost_as_many_rounds_as_a_tree_is_high() {
 }
 
 #[test]
-fn a_map_of_maps_loads_the_place_it_changes() {
+fn nested_map_supports_edits_removals_and_loading_by_path() {
     type Carts = AwMap<String, AwMap<String, Counter<u64>>>;
     let mut carts = Stored::<Carts, _>::open(Counting::default(), b"", Minter::once(1)).unwrap();
     for cart in ["ann", "bob"] {

@@ -152,6 +152,6 @@ fn specified(visible: &Visible<'_, Command>, now: u8) -> (Option<i64>, BTreeSet<
 }
 
 #[test]
-fn each_sibling_expires_by_itself_and_no_increment_adds_to_a_blind_one() {
+fn siblings_expire_separately_and_increments_do_not_add_to_a_blind_write() {
     [Mode::Causal, Mode::States].into_iter().for_each(|mode| check::<Key>(mode, 300));
 }

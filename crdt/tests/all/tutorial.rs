@@ -46,7 +46,7 @@ auction!(Mended, |mut bids, cents| {
 });
 
 #[test]
-fn the_bug_is_found_and_the_diagram_is_that_of_the_readme() {
+fn buggy_auction_fails_with_the_diagram_in_the_readme() {
     let failure = find::<Typed<Auction>>(Mode::Causal, 1_000).expect("a lower bid replaces a higher one");
     println!("{failure}");
     let readme = include_str!("../../README.md");
@@ -54,7 +54,7 @@ fn the_bug_is_found_and_the_diagram_is_that_of_the_readme() {
 }
 
 #[test]
-fn mended_it_holds_plain_and_in_maps() {
+fn fixed_auction_passes_plain_and_nested() {
     for mode in Mode::ALL {
         check::<Typed<Mended>>(mode, 300);
         check::<Typed<Nested<Mended>>>(mode, 300);

@@ -44,7 +44,7 @@ fn a_reinstall_a_restored_backup_and_a_copy_lose_nothing() {
 
 #[test]
 #[cfg(unix)]
-fn restarts_keep_one_actor_and_one_run_of_dots() {
+fn restarts_keep_one_actor_and_one_interval_of_dots() {
     let folder = tempfile::tempdir().unwrap();
     for start in 0..200 {
         Cart::open(folder.path()).unwrap().edit(|cart| cart.add(start.to_string())).unwrap();
@@ -82,7 +82,7 @@ fn history() -> (Vec<u8>, Vec<(usize, State<Tasks>)>) {
 }
 
 #[test]
-fn every_flipped_bit_is_an_error_and_salvaging_keeps_what_is_before_it() {
+fn every_flipped_bit_is_an_error_and_salvage_keeps_the_earlier_edits() {
     let (log, states) = history();
     let saved = states[11].1.save();
     assert_eq!(State::load(&saved).as_ref(), Ok(&states[11].1));
@@ -100,7 +100,7 @@ fn every_flipped_bit_is_an_error_and_salvaging_keeps_what_is_before_it() {
 }
 
 #[test]
-fn a_torn_write_leaves_the_edits_before_it_and_a_new_actor() {
+fn torn_write_keeps_the_earlier_edits_and_starts_a_new_actor() {
     let (log, states) = history();
     for cut in states[0].0..log.len() {
         let (len, state) = states.iter().rfind(|(len, _)| *len <= cut).unwrap();

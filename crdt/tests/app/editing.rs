@@ -63,7 +63,7 @@ fn an_event_in_json_has_the_path_of_keys_and_indexes() {
 }
 
 #[test]
-fn indexes_convert_between_units_as_in_a_string() {
+fn text_indexes_convert_between_utf8_utf16_and_chars() {
     let (mut note, text) = (replica::<Text>(1), "aé🦀 plain 漢");
     note.edit(|note| note.push("aé漢").and(note.insert(2, "🦀 plain "))).unwrap();
     for byte in 0..=text.len() + 1 {
@@ -83,7 +83,7 @@ fn indexes_convert_between_units_as_in_a_string() {
 }
 
 #[test]
-fn an_undo_keeps_what_others_did() {
+fn undo_keeps_the_edits_of_other_replicas() {
     let [mut a, mut b] = [1, 2].map(replica::<Tasks>);
     a.edit(|it| it.at("t").title().set("mine").and(it.at("t").notes().push("hello")).and(it.at("t").likes().add(5)))
         .unwrap();

@@ -9,7 +9,7 @@ use crate::{Disk, TaskFields as _, Tasks, replica};
 const FILE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/format/app-vectors.txt");
 
 #[test]
-fn the_formats_are_what_they_were() {
+fn app_formats_match_the_stored_vectors_and_still_decode() {
     let disk = Disk::default();
     let (mut tasks, mut peer) = (disk.open::<Tasks>(1).unwrap(), replica::<Tasks>(2));
     tasks

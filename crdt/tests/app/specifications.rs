@@ -20,13 +20,13 @@ macro_rules! each {
 
 each! {
     a_list_has_each_element_once: Sent<Names>;
-    json_changes_like_a_value: Sent<Json<Site>>;
+    json_edits_match_a_plain_json_value: Sent<Json<Site>>;
     undo_in_registers_and_sets: WithUndo<Nested<MvRegister<Site, u8>>>, WithUndo<LwwRegister<Site, u8>>, WithUndo<RwSet<Site, u8>>;
     undo_in_numbers: WithUndo<Nested<Counter<Site>>>, WithUndo<Num<Site>>, WithUndo<ZSet<Site, u8>>;
     undo_in_sequences: WithUndo<Nested<Seq<Site, u8>>>, WithUndo<Nested<Log<Site, u8>>>, WithUndo<Names>;
     undo_in_json: WithUndo<Json<Site>>;
     events_of_sequences: Mirrored<Seq<Site, u8>>, Mirrored<Names>;
     events_of_maps: Mirrored<Nested<Num<Site>>>, Mirrored<AwSet<Site, u8>>, Mirrored<Json<Site>>;
-    cursors_keep_their_place: Cursors;
+    cursors_keep_their_position_across_edits: Cursors;
     compaction_changes_no_value: Compacting<Nested<Seq<Site, u8>>>, Compacting<Nested<Num<Site>>>;
 }

@@ -30,7 +30,7 @@ fn long_text() -> String {
 }
 
 #[test]
-fn a_keystroke_costs_the_same_in_a_large_text_also_after_a_restart_and_through_a_third_replica() {
+fn keystroke_in_a_large_text_syncs_in_one_small_round_trip_after_restart_and_relay() {
     let disk = Disk::default();
     let (mut a, mut b, mut c) = (disk.open::<Text>(1).unwrap(), replica::<Text>(2), replica::<Text>(3));
     a.edit(|text| text.push(&long_text())).unwrap();
@@ -44,7 +44,7 @@ fn a_keystroke_costs_the_same_in_a_large_text_also_after_a_restart_and_through_a
 }
 
 #[test]
-fn replicas_converge_in_a_ring_of_streams_that_are_split_and_cut_anywhere() {
+fn ring_of_replicas_converges_over_fragmented_and_interrupted_streams() {
     for seed in 0..60 {
         let mut random = fastrand::Rng::with_seed(seed);
         let disks = [(); 3].map(|()| Disk::default());
@@ -106,7 +106,7 @@ fn every_flipped_bit_and_a_lost_frame_are_errors_and_no_wrong_value_arrives() {
 }
 
 #[test]
-fn a_stored_object_takes_part_and_resumes_after_it_is_opened_again() {
+fn stored_object_syncs_incrementally_after_being_reopened() {
     let open = |records, actor| {
         Stored::<Tasks, BTreeMap<_, _>>::open(records, b"tasks", Minter::once(ActorId(actor))).unwrap()
     };
@@ -128,7 +128,7 @@ fn a_stored_object_takes_part_and_resumes_after_it_is_opened_again() {
 }
 
 #[test]
-fn compaction_waits_for_every_replica_spreads_and_keeps_later_writes() {
+fn compaction_waits_for_all_replicas_propagates_and_keeps_later_writes() {
     let [mut a, mut b] = [1, 2].map(replica::<Tasks>);
     let mut c = Stored::<Tasks, _>::open(BTreeMap::new(), b"tasks", Minter::once(ActorId(3))).unwrap();
     let keys = || (0..300).map(|key| key.to_string());

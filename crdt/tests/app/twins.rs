@@ -19,7 +19,7 @@ const STEPS: [Step; 5] = [
 ];
 
 #[test]
-fn one_dot_at_two_places_is_refused_by_every_kind_of_merge() {
+fn dot_reused_for_another_field_is_refused_by_every_kind_of_merge() {
     let minter = || Minter::once(ActorId(7));
     for (one, other) in (0..5).flat_map(|one| (0..5).map(move |other| (one, other))).filter(|(one, other)| one != other)
     {
@@ -44,7 +44,7 @@ fn one_dot_at_two_places_is_refused_by_every_kind_of_merge() {
 }
 
 #[test]
-fn late_and_repeated_deltas_are_no_twins() {
+fn late_and_repeated_deltas_are_not_mistaken_for_actor_reuse() {
     let [mut a, mut b] = [1, 2].map(|actor| Replica::<AwSet<u8>>::new(Minter::once(ActorId(actor))));
     let deltas: Vec<_> =
         (0..60).map(|n| a.edit(|set| if n % 3 == 0 { set.remove(n % 4) } else { set.add(n % 4) }).unwrap()).collect();
@@ -55,7 +55,7 @@ fn late_and_repeated_deltas_are_no_twins() {
 }
 
 #[test]
-fn a_rollback_that_the_storage_missed_is_healed_by_a_sync_before_an_edit_and_refused_after_one() {
+fn undetected_rollback_is_repaired_by_a_sync_before_any_edit_and_refused_after_one() {
     let (disk, mut laptop) = (Disk::default(), replica::<AwSet<String>>(2));
     let mut phone = disk.open::<AwSet<String>>(1).unwrap();
     phone.edit(|cart| cart.add("milk")).unwrap();
@@ -74,7 +74,7 @@ fn a_rollback_that_the_storage_missed_is_healed_by_a_sync_before_an_edit_and_ref
 }
 
 #[test]
-fn an_edit_after_a_missed_rollback_is_refused_however_far_the_peer_is_ahead() {
+fn edit_after_an_undetected_rollback_is_refused_however_far_the_peer_is_ahead() {
     let open = |disk: &Disk, ms: u64| {
         Durable::<Tasks, _>::open_with(disk.clone(), crdt::Options::new(move || ms, move || Ok(ActorId(ms)))).unwrap()
     };

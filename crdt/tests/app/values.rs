@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use crate::replica;
 
 #[test]
-fn floats_options_tuples_and_uuid_keys_come_back_and_nan_merges_with_itself() {
+fn floats_options_tuples_and_uuid_keys_round_trip_and_nan_merges_with_itself() {
     type Places = AwMap<(uuid::Uuid, Option<bool>), MvRegister<(f64, Option<String>)>>;
     let (key, [mut a, mut b]) = ((uuid::Uuid::from_u128(7), None), [1, 2].map(replica::<Places>));
     a.edit(|map| map.at(key).write((f64::NAN, None)))
@@ -26,7 +26,7 @@ fn floats_options_tuples_and_uuid_keys_come_back_and_nan_merges_with_itself() {
 }
 
 #[test]
-fn any_serde_value_comes_back_and_one_of_another_type_is_passed_on() {
+fn serde_value_round_trips_even_through_a_reader_of_another_type() {
     #[derive(Clone, Debug, PartialEq, serde::Serialize, serde::Deserialize)]
     #[serde(untagged)]
     enum Shape {
@@ -45,7 +45,7 @@ fn any_serde_value_comes_back_and_one_of_another_type_is_passed_on() {
 }
 
 #[test]
-fn all_of_json_comes_back() {
+fn every_kind_of_json_value_round_trips() {
     let nested = |depth: usize| {
         (0..depth).fold(json!(1), |inner, level| if level % 2 == 0 { json!([inner]) } else { json!({"": inner}) })
     };
@@ -75,7 +75,7 @@ fn concurrent_json_values_are_conflicts_until_the_next_write() {
 }
 
 #[test]
-fn a_document_converts_with_its_siblings() {
+fn document_converts_to_json_with_its_siblings() {
     let [mut a, mut b] = [1, 2].map(replica::<Document>);
     a.edit(|doc| {
         doc.map().at("where").register().write("Porto".into())?;

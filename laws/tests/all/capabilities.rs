@@ -106,12 +106,12 @@ fn finds<R: Replica>(check: Check<R>, headline: &str, last_step: &str, most_step
 }
 
 #[test]
-fn a_correct_type_passes_with_everything() {
+fn correct_set_passes_with_every_capability() {
     Set::<NONE>::check().run();
 }
 
 #[test]
-fn each_capability_finds_its_bug() {
+fn each_capability_check_finds_its_planted_bug() {
     finds(Set::<LOSES_COUNTER>::check(), "a reads", "add", 4);
     finds(Set::<COMPACTS_LIVE>::check(), "compaction changes the value of", "compacts", 5);
     finds(Set::<UNDOES_NOTHING>::check(), "a reads", "undo", 2);
@@ -120,7 +120,7 @@ fn each_capability_finds_its_bug() {
 }
 
 #[test]
-fn a_type_gets_only_the_delivery_that_it_asks_for() {
+fn check_uses_only_the_declared_delivery_guarantee() {
     let with = |delivery| Check::<Set<FORGETS_REMOVALS>>::new().updates(delivery, Set::merge);
     with(Delivery::Causal).run();
     finds(with(Delivery::ExactlyOnce), "replicas diverge", "<- update of step 1", 4);
@@ -179,7 +179,7 @@ impl<const SKIPS_ZERO: bool> Register<SKIPS_ZERO> {
 }
 
 #[test]
-fn a_restart_must_keep_held_updates_and_zero_is_a_value() {
+fn check_catches_buffered_updates_lost_on_restart_and_zero_read_as_null() {
     let check = || Check::<Register<false>>::new().updates(Delivery::ExactlyOnce, Register::apply);
     check().saving(Register::clone, |_, saved| saved).run();
     let forgets = failure(check().saving(Register::clone, |_, saved| Register { held: Vec::new(), ..saved }));

@@ -121,7 +121,7 @@ where
 }
 
 #[test]
-fn its_counter_register_set_and_list_pass() {
+fn crdts_counter_register_set_and_list_pass() {
     by_operations::<PNCounter<u8>>().and(by_states::<PNCounter<u8>>()).unwrap();
     by_operations::<MVReg<u32, u8>>().and(by_states::<MVReg<u32, u8>>()).unwrap();
     by_operations::<Orswot<u32, u8>>().and(by_states::<Orswot<u32, u8>>()).unwrap();
@@ -143,7 +143,7 @@ fn applied<T: CmRDT<Op: Clone> + Default>(ops: &[&T::Op]) -> T {
 }
 
 #[test]
-fn without_the_harness_a_map_of_registers_diverges_by_causal_operations() {
+fn map_of_registers_diverges_under_causal_delivery_without_the_harness() {
     let y = write(&applied(&[]), 0, "y", 0);
     let [one, three] = [(1, 1), (0, 3)].map(|(actor, value)| write(&applied(&[&y]), actor, "x", value));
     let b: Registers = applied(&[&y, &one]);
@@ -153,7 +153,7 @@ fn without_the_harness_a_map_of_registers_diverges_by_causal_operations() {
 }
 
 #[test]
-fn without_the_harness_an_old_state_brings_an_overwritten_value_back_into_a_map_of_registers() {
+fn old_state_revives_an_overwritten_value_in_a_map_of_registers_without_the_harness() {
     let first = write(&applied(&[]), 0, "x", 1);
     let second = write(&applied(&[&first]), 1, "x", 2);
     let third = write(&applied(&[&first, &second]), 1, "x", 3);
@@ -167,7 +167,7 @@ fn without_the_harness_an_old_state_brings_an_overwritten_value_back_into_a_map_
 }
 
 #[test]
-fn without_the_harness_a_map_of_sets_reads_otherwise_by_states_than_by_operations() {
+fn map_of_sets_differs_between_state_and_operation_sync_without_the_harness() {
     let first = add(&applied(&[]), 0, "x", 1);
     let both: Sets = applied(&[&first]);
     let (removal, second) = (both.rm("x", both.get(&"x".to_owned()).derive_rm_ctx()), add(&both, 0, "x", 0));

@@ -39,7 +39,7 @@ fn script(edit: &str) -> String {
 }
 
 #[test]
-fn a_program_that_misbehaves_gets_an_error_with_its_step() {
+fn misbehaving_program_is_reported_with_the_failing_step() {
     let check = |edit| laws(ROOT, "check --spec counter --timeout-ms 1500", &["sh", "-c", &script(edit)]);
     assert_says(
         check("echo oops >&2; exit 3"),
@@ -72,7 +72,7 @@ fn a_program_that_misbehaves_gets_an_error_with_its_step() {
 }
 
 #[test]
-fn a_failure_is_saved_replayed_and_drawn() {
+fn failure_can_be_saved_replayed_and_rendered_as_html() {
     let (folder, ignores) = (tempfile::tempdir().unwrap(), script(r#"echo '{"result": "<script>"}'"#));
     let run = |flags: &str| laws(&folder, flags, &["sh", "-c", &ignores]);
     assert_says(run("check --spec counter --save saved.json"), 1, &["a reads 0, but should read 1"]);
@@ -176,7 +176,7 @@ fn the_python_set_of_the_tutorial_shows_its_bug_and_passes_once_fixed() {
 
 #[test]
 #[ignore = "needs node"]
-fn the_javascript_counter_of_the_readme_needs_the_delivery_that_it_names() {
+fn readme_javascript_counter_passes_only_with_exactly_once_delivery() {
     let program = blocks(include_str!("../../README.md"), "js")[0];
     let run = |program: &str| {
         laws(
@@ -191,7 +191,7 @@ fn the_javascript_counter_of_the_readme_needs_the_delivery_that_it_names() {
 
 #[test]
 #[ignore = "needs python3, Chromium and playwright"]
-fn the_page_steps_through_a_failure() {
+fn html_diagram_steps_through_a_failure_in_a_browser() {
     let (folder, row) = (tempfile::tempdir().unwrap(), |at, from| {
         laws::Row::new("step".to_owned(), Some(at), from, vec!["1".to_owned(); 2])
     });

@@ -143,7 +143,7 @@ mod tests {
     }
 
     #[test]
-    fn who_joins_gets_its_exact_share_and_nothing_else_moves() {
+    fn joining_node_gets_its_exact_share_and_no_other_replica_moves() {
         let mut net = Net::of(3);
         assert_eq!(net.members(0).layouts.commits(), 0, "each owns everything");
         for at in 3..9 {
@@ -160,7 +160,7 @@ mod tests {
     }
 
     #[test]
-    fn once_an_operator_has_committed_nobody_else_does() {
+    fn automatic_layouts_stop_after_an_operator_commits_a_layout() {
         let mut net = Net::of(4);
         net.at(2, |node, now_ms, out| node.commit(node.propose().unwrap().id, now_ms, out).unwrap());
         net.join(4, 0);
@@ -168,7 +168,7 @@ mod tests {
     }
 
     #[test]
-    fn who_joins_the_smaller_side_of_a_cut_waits_for_it_to_heal() {
+    fn node_joining_the_minority_side_of_a_netsplit_owns_nothing_until_it_heals() {
         let mut net = Net::of(5);
         net.cut(|one, other| [0, 5].contains(&one) && ![0, 5].contains(&other));
         net.join(5, 0);
@@ -178,7 +178,7 @@ mod tests {
     }
 
     #[test]
-    fn two_claimants_who_do_not_hear_each_other_come_to_rest() {
+    fn two_disconnected_layout_committers_leave_two_sibling_layouts_that_merge_after_healing() {
         let mut net = Net::of(5);
         net.cut(|one, other| (one, other) == (0, 1));
         net.join(5, 2);
@@ -188,7 +188,7 @@ mod tests {
     }
 
     #[test]
-    fn who_takes_a_place_takes_its_share_without_a_new_layout() {
+    fn replacement_node_inherits_the_old_nodes_share_without_a_new_layout() {
         let mut net = Net::of(4);
         net.cut(|one, _| one == 3);
         net.join(3, 0);

@@ -105,7 +105,7 @@ mod tests {
     }
 
     #[test]
-    fn what_has_begun_goes_first_and_nobody_stands_there_twice() {
+    fn started_streams_are_served_first_and_duplicate_range_requests_are_queued_once() {
         let mut streams = Streams::default();
         for (node, partition, key) in [(1, 1, None), (1, 2, None), (2, 1, Some(b"k")), (1, 1, None), (2, 1, Some(b"l"))]
         {

@@ -54,7 +54,7 @@ mod tests {
     use crate::detector::MAX_STRETCH_PERCENT;
 
     #[test]
-    fn who_was_late_is_patient_for_a_while() {
+    fn local_stall_lengthens_failure_timeouts_until_ticks_are_on_time_again() {
         let mut health = Health::new();
         assert_eq!((health.tick(0), health.tick(HEARTBEAT_MS), health.stretch_percent()), (0, 0, 100));
         assert!(!health.is_bad(HEARTBEAT_MS * 2) && health.is_bad(HEARTBEAT_MS * 3));

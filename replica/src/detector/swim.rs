@@ -270,7 +270,7 @@ mod tests {
     }
 
     #[test]
-    fn who_is_silent_is_doubted_then_given_up_and_believed_when_it_is_back() {
+    fn silent_node_is_declared_down_and_is_alive_again_after_it_returns() {
         let mut nodes = three();
         pass(&mut nodes, &[0, 1, 2], 0, 5_000);
         assert!((2..=3).all(|n| nodes[0].opinion(node(n)) == Opinion::Alive));
@@ -283,7 +283,7 @@ mod tests {
     /// A node that takes a new incarnation must announce that one. Otherwise it and the detectors refute each other
     /// without end.
     #[test]
-    fn a_run_that_takes_another_name_is_believed_under_that() {
+    fn node_with_a_new_incarnation_stays_alive_without_a_message_flood() {
         let mut nodes = three();
         let usual = pass(&mut nodes, &[0, 1, 2], 0, 10_000);
         let after = pass_as(&mut nodes, [7, 1, 1], &[0, 1, 2], 10_000, 20_000);
@@ -293,7 +293,7 @@ mod tests {
 
     /// Nobody may be made to talk for ever by one word.
     #[test]
-    fn a_lie_about_a_member_starts_no_flood() {
+    fn forged_incarnation_of_a_member_causes_no_message_flood() {
         let mut nodes = three();
         let usual = pass(&mut nodes, &[0, 1, 2], 0, 10_000);
         let (mut liar, mut lies) = (Swim::new(node(1), Incarnation(u32::MAX)), Vec::new());
@@ -306,7 +306,7 @@ mod tests {
 
     /// Probing must resume after a total outage. Otherwise a single stalled link makes a node count as dead.
     #[test]
-    fn those_that_all_gave_each_other_up_ask_again_when_the_cut_is_over() {
+    fn nodes_that_all_declared_each_other_down_resume_probing_after_the_netsplit() {
         let mut nodes = three();
         let usual = pass(&mut nodes, &[0, 1, 2], 0, 10_000);
         for alone in 0..3 {
@@ -319,7 +319,7 @@ mod tests {
     }
 
     #[test]
-    fn who_is_no_member_is_neither_asked_nor_answered() {
+    fn probes_from_a_non_member_get_no_reply() {
         let mut nodes = three();
         let (mut stranger, mut words) = (Swim::new(node(9), Incarnation(1)), Vec::new());
         stranger.watch(&mut [(node(1), Incarnation(1))].into_iter(), 0, &mut words);
@@ -333,7 +333,7 @@ mod tests {
     }
 
     quickcheck! {
-        fn random_bytes_change_nothing_and_never_panic(word: Vec<u8>) -> bool {
+        fn random_bytes_cause_no_reply_and_no_panic(word: Vec<u8>) -> bool {
             let (mut nodes, mut out) = (three(), Vec::new());
             nodes[0].hear(&word, 0, &mut out);
             out.is_empty()

@@ -317,7 +317,7 @@ mod tests {
 
     /// A plan must count the replacement as the owner, or it would move the dead node's partitions to everybody.
     #[test]
-    fn who_has_taken_a_place_owns_what_was_owned_there() {
+    fn plan_counts_a_replacement_node_as_owner_and_moves_nothing() {
         let nodes: BTreeMap<_, _> = (1..=5).map(|n| (node(n), member())).collect();
         let mut members = Members::new(3, nodes);
         let first = propose(&members, &[]).expect("a plan");

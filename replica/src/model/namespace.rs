@@ -105,7 +105,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn no_key_can_name_a_key_of_another_namespace() {
+    fn key_containing_the_namespace_marker_stays_in_its_own_namespace() {
         let forged = Namespace(3).stored(b"k").into_owned();
         for namespace in Namespace::all() {
             for key in [&b""[..], b"k", MARKER, &forged] {

@@ -137,7 +137,7 @@ mod tests {
 
     quickcheck! {
         /// Whatever is inserted wherever stands where it was put, in an ordinary vector as in the order of names.
-        fn positions_keep_the_order_of_insertions(places: Vec<(u16, bool)>) -> bool {
+        fn positions_sort_in_list_order_after_random_inserts(places: Vec<(u16, bool)>) -> bool {
             let mut list: Vec<Vec<u8>> = Vec::new();
             for ((place, author), counter) in places.into_iter().zip(1..) {
                 // Half of them at one spot, which makes positions long.
@@ -154,7 +154,7 @@ mod tests {
             list.windows(2).all(|pair| pair[0] < pair[1])
         }
 
-        fn two_authors_never_take_one_position(at: u64) -> bool {
+        fn concurrent_inserts_at_one_spot_get_distinct_positions(at: u64) -> bool {
             let counter = at % (1 << 40) + 1;
             let (x, y) = (Position::only(&dot(1, counter)), Position::only(&dot(2, counter)));
             let (low, high) = if x < y { (x, y) } else { (y, x) };

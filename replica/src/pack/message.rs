@@ -353,7 +353,7 @@ mod tests {
             back(&missing) == missing && back(&range) == range
         }
 
-        fn any_bytes_are_an_error_or_an_answer_and_never_a_panic(bytes: Vec<u8>) -> bool {
+        fn decoding_random_bytes_as_an_anti_entropy_response_never_panics(bytes: Vec<u8>) -> bool {
             let framed = postcard::to_allocvec(serde_bytes::Bytes::new(&bytes)).unwrap();
             let _ = postcard::from_bytes::<MissingKeys>(&framed);
             let _ = postcard::from_bytes::<StreamedRange>(&framed);

@@ -93,7 +93,7 @@ mod tests {
     }
 
     #[test]
-    fn lost_names_are_runs_between_those_that_are_known() {
+    fn lost_actors_get_incarnations_between_the_known_ones() {
         let known = BTreeMap::from([(1, run(1, 50)), (2, run(7, 3)), (4, run(1, 60))]);
         let all = with_runs_between(&known, 6, run(1, 90), None).unwrap();
         assert_eq!(all, [run(1, 49), run(1, 50), run(7, 3), run(1, 59), run(1, 60), run(1, 89)]);
@@ -105,7 +105,7 @@ mod tests {
 
     /// A clock that counts what was before a run as seen says so from the node's beginning on.
     #[test]
-    fn a_clock_whose_names_are_lost_never_reaches_what_is_yet_to_come() {
+    fn clock_read_with_rebuilt_actor_table_covers_no_future_dots() {
         let (partition, me) = (PartitionId::new(7).unwrap(), run(1, 20_000));
         for (is_filled, lost) in [(false, 0..2), (false, 1..2), (true, 0..3), (true, 2..3), (true, 0..1)] {
             let mut clock: Context = (1..9).map(|counter| Dot { actor: run(1, 10_000), counter }).collect();

@@ -90,7 +90,7 @@ mod tests {
     use crate::store::{Batch, BatchSeq, Edits, MemoryStore, Txn};
 
     #[test]
-    fn a_cursor_gives_each_record_once_while_they_are_edited() {
+    fn cursor_yields_each_record_once_while_records_are_edited() {
         for value_bytes in [0, PAGE_BYTES / 3, PAGE_BYTES] {
             let inside: Vec<Vec<u8>> = (0..7).map(|zeros| [b"p".as_slice(), &vec![0; zeros]].concat()).collect();
             let all = inside.iter().cloned().chain([b"o".to_vec(), b"q".to_vec()]);

@@ -243,7 +243,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_lost_is_forgotten_once_every_replica_has_what_has_replaced_it() {
+    fn lost_dot_is_dropped_once_every_replica_has_the_write_that_replaced_it() {
         let store = MemoryStore::new();
         let (mut partition, mut txn) = (partition(&store, &[]), Txn::new(&store, Edits::new()));
         let clock = replace_what_is_lost(&mut partition, &mut txn);
@@ -255,7 +255,7 @@ mod tests {
 
     /// One that was an owner may show a value still that it was handed by a read, and be one again.
     #[test]
-    fn what_was_lost_is_remembered_as_long_as_a_former_owner_may_show_it() {
+    fn lost_dot_is_kept_until_previous_owner_has_the_write_that_replaced_it() {
         let (store, former) = (MemoryStore::new(), actor(3, 1).node);
         let (mut partition, mut txn) = (partition(&store, &[former]), Txn::new(&store, Edits::new()));
         let clock = replace_what_is_lost(&mut partition, &mut txn);

@@ -434,7 +434,7 @@ mod tests {
     use super::{Order, Placed, Score, ScoreBits};
 
     #[test]
-    fn weights_compare_as_scores_do() {
+    fn score_bits_sort_like_their_scores_and_round_trip() {
         let scores = [f64::NEG_INFINITY, -1e300, -2.5, -1.0, 0.0, 1e-300, 1.0, 2.5, 9e15, f64::INFINITY];
         for pair in scores.windows(2) {
             assert!(ScoreBits::of(pair[0]) < ScoreBits::of(pair[1]), "{pair:?}");
@@ -445,7 +445,7 @@ mod tests {
 
     quickcheck! {
         /// Against a set in order, from which places are counted.
-        fn an_order_has_its_cells_at_the_places_they_are_at(begin: Vec<(i8, u8)>, changes: Vec<(bool, i8, u8)>) -> bool {
+        fn ranks_match_a_sorted_set_after_random_edits(begin: Vec<(i8, u8)>, changes: Vec<(bool, i8, u8)>) -> bool {
             let cell = |score: i8, name: u8| (ScoreBits::of(f64::from(score)), vec![name]);
             let mut model: BTreeSet<_> = begin.iter().map(|(score, name)| cell(*score, *name)).collect();
             let begin = model.iter().map(|(weight, name)| Placed { weight: *weight, name: name.clone().into() });
@@ -482,7 +482,7 @@ mod tests {
     }
 
     #[test]
-    fn names_are_ranged_over_where_all_have_one_score() {
+    fn range_by_name_works_only_if_all_scores_are_equal() {
         let mut order = Order::default();
         assert_eq!(order.named(Bound::Unbounded, Bound::Unbounded), Some(0..0));
         for name in ["b", "d", "a", "c"] {
@@ -501,7 +501,7 @@ mod tests {
     }
 
     #[test]
-    fn many_cells_are_cut_into_blocks_and_found_again() {
+    fn large_index_splits_into_blocks_and_keeps_its_ranks() {
         let mut order = Order::default();
         let name = |n: u32| n.wrapping_mul(2_654_435_761).to_be_bytes();
         for n in 0..10_000 {

@@ -235,7 +235,7 @@ mod tests {
     use std::ops::ControlFlow;
 
     #[test]
-    fn a_key_is_hidden_exactly_if_one_of_many_removed_prefixes_matches() {
+    fn key_is_hidden_only_if_a_removed_prefix_matches() {
         let (store, mut rng) = (MemoryStore::new(), fastrand::Rng::with_seed(1));
         let mut name = |length| (0..rng.usize(length)).map(|_| rng.u8(1..4)).collect::<Vec<u8>>();
         let prefixes: Vec<_> = (0..200).map(|_| name(5..9)).collect();
@@ -247,7 +247,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_done_since_a_mark_can_be_taken_back() {
+    fn rollback_undoes_edits_made_after_the_savepoint() {
         let (store, key) = (MemoryStore::new(), |n: u8| vec![n]);
         for edits in [super::Edits::new(), [(key(1), None), (key(2), Some(key(2)))].into()] {
             let mut txn = Txn::new(&store, edits.clone());
@@ -271,7 +271,7 @@ mod tests {
     }
 
     #[test]
-    fn a_scan_sees_the_edits_of_its_own_event_in_order() {
+    fn scan_merges_uncommitted_edits_in_key_order() {
         let mut store = MemoryStore::new();
         let edits = ["pb", "pd", "q"].map(|key| (key.as_bytes().to_vec(), Some(b"old".to_vec())));
         store.apply(&Batch { seq: BatchSeq(1), edits: edits.into() });
@@ -292,7 +292,7 @@ mod tests {
     }
 
     #[test]
-    fn a_prefix_removal_hides_stored_and_earlier_records_but_not_later_ones() {
+    fn prefix_removal_hides_earlier_records_but_not_later_puts() {
         let mut store = MemoryStore::with_prefix_removal();
         let edits = ["pa1", "pa2", "pb"].map(|key| (key.into(), Some(Vec::new()))).into();
         store.apply(&Batch { seq: BatchSeq(1), edits });

@@ -98,7 +98,7 @@ impl Network {
 /// A day of one node's time, five nodes living through a fifth of it; the first does not get to run for up to three
 /// seconds, every half minute or so.
 #[test]
-fn nobody_who_lives_is_taken_for_dead_in_a_node_day() {
+fn live_node_is_never_marked_dead_in_a_day_of_packet_loss_and_pauses() {
     const DAY_MS: u64 = 24 * 60 * 60 * 1_000 / NODES as u64;
     let (mut network, mut pauses_at_ms) = (Network::new(7), 30_000);
     while let Some((now_ms, observer)) = network.step(DAY_MS) {
@@ -118,7 +118,7 @@ fn nobody_who_lives_is_taken_for_dead_in_a_node_day() {
 
 /// A power cut: nothing is closed, nothing is said.
 #[test]
-fn a_node_that_dies_silently_is_noticed_by_all_within_three_seconds() {
+fn silent_node_failure_is_detected_by_all_within_three_seconds() {
     let mut took_ms: Vec<u64> = (0..300)
         .map(|seed| {
             let mut network = Network::new(seed);

@@ -110,7 +110,7 @@ fn request(key: &str, write: Write) -> Request {
 /// whoever lacks some of it. A clear took such residuals for its own past: it removed a write to another key which its
 /// author had never seen.
 #[test]
-fn a_clear_does_not_remove_what_only_the_removal_of_another_key_had_seen() {
+fn clear_keeps_a_write_seen_only_by_the_removal_of_another_key() {
     let all = [1, 2];
     let (mut first, mut second) = (Replica::new(1, &all, &all, 100), Replica::new(2, &all, &all, 100));
     let deltas = |sent: Vec<(NodeId, Message)>| -> Vec<Message> {
@@ -138,7 +138,7 @@ fn a_clear_does_not_remove_what_only_the_removal_of_another_key_had_seen() {
 /// A source knew that a clear had removed `t` before it knew `t` itself, and learnt of `t` while it streamed. Only
 /// the residual of the last range was kept then, which no longer named `t`: a late message brought it back to life.
 #[test]
-fn what_a_clear_removed_stays_removed_when_its_source_learns_of_it_during_a_stream() {
+fn cleared_write_stays_removed_when_the_source_receives_it_mid_stream() {
     let all = [1, 2, 3];
     let (mut source, mut receiver) = (Replica::new(1, &all, &all, 100), Replica::new(2, &all, &all, 100));
     let removed = set("t", dot(3, 1), &[]);
@@ -170,7 +170,7 @@ fn what_a_clear_removed_stays_removed_when_its_source_learns_of_it_during_a_stre
 /// Values were written and replaced while their partition was streamed. The ranges brought the later ones; the earlier
 /// came late, by themselves, and stood beside them.
 #[test]
-fn what_a_range_has_replaced_does_not_come_back_by_itself() {
+fn late_delta_does_not_revive_a_value_replaced_during_a_stream() {
     let all = [1, 2, 3];
     let (mut source, mut receiver) = (Replica::new(1, &all, &all, 100), Replica::new(2, &all, &all, 100));
     let (keys, later) = ([1, 2, 3, 4, 5], |n| dot(3, 10 + n));
@@ -200,7 +200,7 @@ fn what_a_range_has_replaced_does_not_come_back_by_itself() {
 /// A node asked for what it lacked, ceased to own the partition, dropped it, and only then got the answer: it held
 /// the clock of an event without what the event had replaced, and a third node lost the replacement to it.
 #[test]
-fn a_late_answer_to_a_node_that_has_dropped_the_partition_changes_nothing() {
+fn late_pull_reply_is_ignored_after_the_partition_was_dropped() {
     let others = [1, 3, 8];
     let drops = |n: &u128| {
         let four = [1, 3, 8, *n];
@@ -234,7 +234,7 @@ fn a_late_answer_to_a_node_that_has_dropped_the_partition_changes_nothing() {
 
 /// A refused command must not end the bootstrap of its partition, or make the partition count in reads.
 #[test]
-fn a_refused_command_neither_ends_a_stream_nor_lets_an_incomplete_owner_count() {
+fn refused_command_does_not_make_a_bootstrapping_owner_count_in_reads() {
     let all = [1, 2, 3];
     // The last of the owners: the others leave commands to the next as long as they are being filled.
     let serving = view(node(1), &all, &all).replicas(partition()).serving.clone();
@@ -255,7 +255,7 @@ fn a_refused_command_neither_ends_a_stream_nor_lets_an_incomplete_owner_count() 
 /// A node whose disk is an old copy hears of writes of its own that it does not know: it must not mint on, or one dot
 /// would name two writes, until it has a new incarnation.
 #[test]
-fn a_node_that_hears_of_its_own_unknown_writes_mints_nothing_until_it_is_reborn() {
+fn node_that_sees_an_unknown_dot_of_its_own_refuses_writes_until_a_new_incarnation() {
     let all = [1, 2, 3];
     let note = ClockNote { ask: false, counts_you: true, retired: None, placement: 0, serves: true };
     let news = [
@@ -284,7 +284,7 @@ fn a_node_that_hears_of_its_own_unknown_writes_mints_nothing_until_it_is_reborn(
 /// A member told of a write of its own that had seen events which this node had not made yet. The next write here was
 /// acknowledged, taken for one of those, and gone.
 #[test]
-fn no_message_speaks_of_events_that_its_receiver_has_not_made() {
+fn message_naming_a_dot_the_receiver_has_not_minted_reports_amnesia_and_writes_nothing() {
     let all = [1, 2, 3];
     let (to_come, theirs) = (dot(1, 1), dot(2, 1));
     let seen: Context = [to_come].into_iter().collect();
@@ -350,7 +350,7 @@ fn no_message_speaks_of_events_that_its_receiver_has_not_made() {
 
 /// Counters beyond what a run has places for ended the node, or were stored and could not be read again.
 #[test]
-fn events_that_cannot_be_are_refused_and_nothing_is_changed() {
+fn delta_with_an_out_of_range_dot_counter_raises_an_alarm_and_changes_nothing() {
     let all = [1, 3, 8];
     let mut replica = Replica::new(1, &all, &all, 1 << 20);
     for counter in [0, MAX_RUN_EVENTS + 1, 1 << 61] {
@@ -392,7 +392,7 @@ fn write(replicas: &mut [Replica], up: &[usize], at: usize, write: Write) {
 /// A node was cut off while another took its place, and counted on in its old picture. The others had settled a
 /// removal of the counter among themselves, and forgotten what it had seen, when its increment arrived.
 #[test]
-fn an_increment_at_a_former_owner_brings_back_no_more_than_itself() {
+fn late_increment_from_a_previous_owner_does_not_revive_the_deleted_count() {
     let outside = |n: &u128| {
         let four = [1, 3, 8, *n];
         !view(node(2), &four, &four).replicas(partition()).contains(node(*n))
@@ -427,7 +427,7 @@ fn an_increment_at_a_former_owner_brings_back_no_more_than_itself() {
 /// An owner that had ceased to be one was not told of writes, or had dropped what it had; when it came to own the
 /// partition again it counted at once.
 #[test]
-fn an_owner_that_comes_back_counts_only_when_it_has_been_filled_again() {
+fn node_that_regains_a_partition_serves_no_reads_until_bootstrapped_again() {
     let outside = |n: &u128| {
         let four = [1, 3, 8, *n];
         !view(node(2), &four, &four).replicas(partition()).contains(node(*n))
@@ -448,7 +448,7 @@ fn an_owner_that_comes_back_counts_only_when_it_has_been_filled_again() {
 
 /// A node that is being filled says that it holds everything only when it has what the owners that answer have.
 #[test]
-fn an_owner_being_filled_does_not_count_before_it_has_caught_up() {
+fn bootstrap_completes_only_after_catching_up_with_the_serving_owners() {
     let (filled, all) = ([1, 2], [1, 2, 3]);
     let mut filling = Replica::new(3, &filled, &all, 1 << 20);
     let note = ClockNote {
@@ -477,7 +477,7 @@ fn an_owner_being_filled_does_not_count_before_it_has_caught_up() {
 /// Two layouts in quick succession: owners that came back said that they have to be filled, and those before them had
 /// let go on an earlier word of theirs. Everything was there, and nobody served it, for ever.
 #[test]
-fn owners_of_whom_none_serves_begin_once_they_know_what_all_know() {
+fn with_no_serving_owner_bootstrap_completes_after_catching_up_with_all_members() {
     let all = [1, 3, 8, 12];
     let owners = view(node(1), &all, &all).replicas(partition()).serving.clone();
     let order = all.iter().copied().filter(|n| owners.contains(&node(*n)));
@@ -502,7 +502,7 @@ fn owners_of_whom_none_serves_begin_once_they_know_what_all_know() {
 
 /// The clock of a member was a day ahead: what it wrote won over what others wrote beside it, and nobody was told why.
 #[test]
-fn who_tells_of_writes_far_in_the_future_is_named_once_a_minute() {
+fn peer_with_far_future_timestamps_is_reported_once_a_minute() {
     let all = [1, 2, 3];
     let mut replica = Replica::new(1, &all, &all, 100);
     let mut said = |mono_ms, counter, dated_ms| {

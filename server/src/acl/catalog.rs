@@ -127,7 +127,7 @@ mod tests {
     use crate::command::spec::{self, registry};
 
     #[test]
-    fn every_command_has_a_speed_and_known_categories_only() {
+    fn every_command_is_either_fast_or_slow_and_has_only_known_categories() {
         let catalog = Catalog::get();
         let (fast, slow) = (bits(&["fast"]), bits(&["slow"]));
         for id in 0..catalog.names.len() as CommandId {

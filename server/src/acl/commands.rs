@@ -144,7 +144,7 @@ mod tests {
     }
 
     #[test]
-    fn the_last_rule_counts_and_what_it_makes_void_is_not_shown() {
+    fn later_rule_wins_and_superseded_rules_are_not_listed() {
         let commands = made(&["+@all", "-@dangerous", "+config|get", "-get", "+get"]);
         assert_eq!(commands.describe(), "+@all -@dangerous +config|get +get");
         assert!(allows(&commands, "get") && allows(&commands, "config|get") && allows(&commands, "set"));
@@ -156,14 +156,14 @@ mod tests {
     }
 
     #[test]
-    fn a_command_that_only_redis_has_changes_nothing() {
+    fn rule_for_a_redis_only_command_is_accepted_and_ignored() {
         for text in ["-debug", "+replicaof", "-debug|sleep"] {
             assert_eq!(made(&["+@all", text]), made(&["+@all"]), "{text}");
         }
     }
 
     #[test]
-    fn what_nobody_knows_is_no_rule() {
+    fn rule_for_an_unknown_command_or_category_is_rejected() {
         let mut commands = Commands::new(Effect::Forbid);
         for text in ["nothing", "@nothing", "config|nothing", "get|x", ""] {
             assert_eq!(commands.apply(Effect::Allow, text), Err(NoRule::Unknown), "{text}");

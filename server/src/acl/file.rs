@@ -70,7 +70,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_file_keeps_its_mode_and_a_new_one_is_for_its_owner_alone() {
+    fn save_keeps_the_file_mode_and_creates_a_new_file_as_0600() {
         let data = tempfile::tempdir().expect("a directory");
         let path = data.path().join("users.acl");
         let users = [User::anybody()];

@@ -69,7 +69,7 @@ mod tests {
     }
 
     #[test]
-    fn rights_read_back_as_they_were_written() {
+    fn rights_round_trip_through_their_rule_text() {
         for text in [
             "~* &* +@all",
             "resetchannels -@all",
@@ -82,7 +82,7 @@ mod tests {
     }
 
     #[test]
-    fn a_key_is_read_or_written_by_a_pattern_that_says_so() {
+    fn read_and_write_key_patterns_grant_only_that_access() {
         let rights = rights("%R~in:* %W~out:* +@all");
         for (key, access, may) in [
             ("in:1", Access::READ, true),
@@ -97,7 +97,7 @@ mod tests {
     }
 
     #[test]
-    fn one_selector_must_permit_all_of_it_and_the_nearest_refusal_is_told() {
+    fn one_selector_must_allow_the_whole_command_and_the_closest_denial_is_reported() {
         let rights = rights("~a +get (~b +set)");
         assert!(rights.permit(&wanted("set", &[("b", Access::WRITE)])).is_ok());
         assert_eq!(rights.permit(&wanted("set", &[("a", Access::WRITE)])), Err(Denied::Key(b"a".to_vec())));

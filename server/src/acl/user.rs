@@ -264,7 +264,7 @@ mod tests {
     }
 
     #[test]
-    fn a_password_opens_until_it_is_taken_back_and_only_while_the_user_is_on() {
+    fn password_works_until_removed_and_only_while_the_user_is_enabled() {
         let mut user = defined("on >one >two").unwrap();
         assert!(user.admits(b"one") && user.admits(b"two") && !user.admits(b"three") && !user.admits(b""));
         user.apply(b"<one").unwrap();
@@ -281,7 +281,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_described_makes_the_same_user() {
+    fn user_round_trips_through_its_acl_list_line() {
         for rules in
             ["off", "on nopass ~* &* +@all", "on >x ~a:* %R~b &c* +@read -@dangerous +config|get (~x +get) (+del ~y)"]
         {

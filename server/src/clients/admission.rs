@@ -138,7 +138,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn while_large_values_wait_nothing_begins() {
+    fn no_command_is_admitted_while_pending_reads_hold_the_byte_limit() {
         let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
         let crowd = Admission::default();
         crowd.holds(HELD_BYTES);
@@ -153,7 +153,7 @@ mod tests {
     }
 
     #[test]
-    fn who_comes_when_it_is_full_goes_on_when_another_has_ended() {
+    fn waiters_at_the_in_flight_limit_resume_when_a_command_ends() {
         let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
         let crowd = Rc::new(Admission::default());
         let mut turns: Vec<Turn> = std::iter::from_fn(|| crowd.has_room(0).then(|| crowd.enter())).collect();

@@ -181,7 +181,7 @@ mod tests {
     use super::WaitingClients;
 
     #[test]
-    fn there_have_to_be_more_elements_than_clients_before_one() {
+    fn blocked_client_pops_only_if_elements_outnumber_the_clients_ahead() {
         let (all, keys) = (WaitingClients::default(), [b"q".to_vec()]);
         let _others = [all.enter(&keys, 1, None), all.enter(&keys, 2, Some(Score))];
         let [first, second] = [3, 4].map(|client| all.enter(&keys, client, Some(Item)));

@@ -99,7 +99,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn bytes_are_shown_as_redis_shows_them() {
+    fn arguments_are_escaped_as_in_redis() {
         let shown = line(
             replica::Namespace::default(),
             "127.0.0.1:1",

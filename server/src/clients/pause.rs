@@ -93,7 +93,7 @@ mod tests {
     use std::time::Duration;
 
     #[test]
-    fn of_two_pauses_the_longer_and_the_stricter_holds() {
+    fn overlapping_pauses_keep_the_later_end_and_the_stricter_mode() {
         let pause = Pause::default();
         assert_eq!(pause.holds(), None);
         pause.begin(Duration::from_secs(60), Paused::Everything);

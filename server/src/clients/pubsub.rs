@@ -274,7 +274,7 @@ mod tests {
 
     /// Large names would else be held without a limit, however small the messages are.
     #[test]
-    fn a_backlog_counts_the_names_of_channels_and_patterns_too() {
+    fn backlog_limit_counts_channel_and_pattern_names() {
         const NAME_BYTES: usize = 1024 * 1024;
         let (pubsub, channel) = (PubSub::default(), vec![b'c'; NAME_BYTES]);
         let pattern = [&channel[1..], b"*"].concat();

@@ -321,7 +321,7 @@ mod tests {
     }
 
     #[test]
-    fn the_table_holds_no_more_than_it_may_and_what_falls_out_is_told() {
+    fn keys_evicted_from_a_full_table_are_invalidated() {
         let (tracking, (client, mut messages)) = (Tracking::default(), client(1));
         tracking.enter(&client, Arc::clone(&client), None, Own::Told);
         for n in 0..100 {
@@ -334,7 +334,7 @@ mod tests {
     }
 
     #[test]
-    fn the_oldest_falls_out_first_and_large_keys_do_before_there_are_many() {
+    fn table_evicts_the_oldest_key_at_the_key_or_byte_limit() {
         let (tracking, (client, mut messages)) = (Tracking::default(), client(1));
         tracking.enter(&client, Arc::clone(&client), None, Own::Told);
         ["a", "b", "a", "c"].iter().for_each(|key| tracking.remember(1, key.as_bytes(), 2));
@@ -352,7 +352,7 @@ mod tests {
     }
 
     #[test]
-    fn those_who_have_gone_are_swept_out_as_others_read() {
+    fn keys_of_disconnected_clients_are_swept_as_others_read() {
         let (tracking, (gone, _), (stays, mut messages)) = (Tracking::default(), client(1), client(2));
         tracking.enter(&gone, Arc::clone(&gone), None, Own::Told);
         tracking.enter(&stays, Arc::clone(&stays), None, Own::Told);
@@ -367,7 +367,7 @@ mod tests {
     }
 
     #[test]
-    fn a_change_is_told_once_to_those_who_have_read_the_key_and_to_all_who_follow_its_prefix() {
+    fn change_invalidates_once_for_readers_and_every_time_for_bcast_prefixes() {
         let (tracking, (reader, mut read), (follower, mut followed)) = (Tracking::default(), client(1), client(2));
         tracking.enter(&reader, Arc::clone(&reader), None, Own::Told);
         tracking.enter(&follower, Arc::clone(&follower), Some(vec![b"a".to_vec()]), Own::Told);

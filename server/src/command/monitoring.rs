@@ -91,7 +91,7 @@ mod tests {
     }
 
     #[test]
-    fn no_password_is_shown_wherever_it_stands() {
+    fn passwords_are_redacted_in_auth_hello_and_dot_with() {
         for (line, expected) in [
             ("AUTH p", "AUTH *"),
             ("auth u p", "auth * *"),
@@ -113,7 +113,7 @@ mod tests {
     }
 
     #[test]
-    fn what_administers_is_known_within_another_command_too() {
+    fn admin_command_is_detected_inside_dot_with() {
         for (line, expected) in [
             ("ACL SETUSER u >secret", true),
             ("DOT.WITH R 1 ACL SETUSER u >secret", true),

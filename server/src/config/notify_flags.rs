@@ -90,7 +90,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn flags_are_shown_as_redis_shows_them() {
+    fn flags_are_formatted_in_the_same_order_as_redis() {
         let shown = |text: &str| text.parse().map(|flags: Flags| flags.to_string());
         assert_eq!(shown("KEA"), Ok("AKE".to_owned()));
         assert_eq!(shown("Elg"), Ok("glE".to_owned()));

@@ -372,7 +372,7 @@ mod tests {
     use super::in_toml;
 
     #[test]
-    fn every_value_is_read_as_it_was_written() {
+    fn printed_values_round_trip_through_toml() {
         for value in
             ["", "a", "7", "-7", "007", "true", "yes", "a\"b\\c", "line\nbreak \u{7f}", "127.0.0.1:6379", "1e5"]
         {

@@ -100,7 +100,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn values_are_read_as_people_write_them() {
+    fn sizes_durations_and_booleans_parse_with_units_and_bad_ones_are_rejected() {
         let all = 0..=u64::MAX - 1;
         for (unit, text, value) in [
             (Unit::Bytes, "100mb", 100 << 20),

@@ -161,7 +161,7 @@ mod tests {
     /// If a one-frame response released its permit once the frame was queued, a thousand clients that read nothing
     /// could each hold a value of the maximum size.
     #[test]
-    fn an_answer_is_not_at_its_end_while_its_only_part_is_on_its_way() {
+    fn single_frame_response_holds_its_permit_until_the_body_is_dropped() {
         let room = Arc::new(Semaphore::new(1));
         let turn = Arc::clone(&room).try_acquire_owned().ok();
         let mut taken = Taken { body: Body::from("value"), has_begun: false, _turn: turn };

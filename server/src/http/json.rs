@@ -71,7 +71,7 @@ mod tests {
     use serde_json::json;
 
     #[test]
-    fn texts_stay_texts_and_other_bytes_come_back_as_they_were() {
+    fn bytes_round_trip_through_json_and_inexact_numbers_are_refused() {
         for given in [&b"plain"[..], b"", b"\xff\x00", "h\u{e9}".as_bytes()] {
             assert_eq!(bytes(&text(given)).as_deref(), Some(given));
         }
@@ -83,7 +83,7 @@ mod tests {
     }
 
     #[test]
-    fn maps_are_objects_where_their_names_are_texts() {
+    fn map_becomes_an_object_if_its_keys_are_utf8_and_a_list_of_pairs_otherwise() {
         let map = |name: &[u8]| of(&Reply::map([(Reply::copied(name), Reply::Integer(1))]));
         assert_eq!(map(b"n"), json!({ "n": 1 }));
         assert_eq!(map(b"\xff"), json!([[{ "base64": "/w==" }, 1]]));

@@ -139,7 +139,7 @@ mod tests {
     }
 
     #[test]
-    fn the_longest_prefix_counts_and_what_is_chosen_counts_more() {
+    fn longest_prefix_supplies_defaults_and_explicit_options_override_them() {
         let (of_all, of_users) =
             (Quorums { r: Some(1), ..Quorums::default() }, Quorums { w: Some(3), ..Quorums::default() });
         let buckets = decided(&[(1, "", of_all), (1, "user:", of_users)]);
@@ -150,7 +150,7 @@ mod tests {
     }
 
     #[test]
-    fn of_what_two_decide_at_once_the_strictest_holds() {
+    fn concurrent_bucket_settings_merge_to_the_strictest() {
         let one = Quorums { r: Some(1), w: Some(3), kind: Some(QuorumKind::Sloppy), ..Quorums::default() };
         let other = Quorums { r: Some(2), kind: Some(QuorumKind::Strict), ..Quorums::default() };
         let bucket = decided(&[(1, "k", one), (2, "k", other)]).of(b"key").expect("there is one");

@@ -90,7 +90,7 @@ mod tests {
     use replica::{Incarnation, NodeId};
 
     #[test]
-    fn a_cursor_is_known_where_it_was_given_until_many_others_were() {
+    fn cursor_resumes_only_on_its_own_node_and_key_until_evicted() {
         let [here, there] = [1, 2].map(|n| Cursors::new(NodeId(uuid::Uuid::from_u128(n << 48)), Incarnation(1)));
         let cursor = here.keep(b"tags", b"m");
         assert!(cursor < 1 << 53, "{cursor}");

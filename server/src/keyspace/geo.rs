@@ -154,7 +154,7 @@ mod tests {
 
     /// Palermo and Catania, as Redis' documentation has them.
     #[test]
-    fn scores_hashes_and_distances_are_those_of_redis() {
+    fn scores_geohashes_and_distances_match_redis() {
         let palermo = Place::new(13.361389, 38.115556).expect("a place");
         let catania = Place::new(15.087269, 37.502669).expect("a place");
         assert_eq!((palermo.score(), catania.score()), (3_479_099_956_230_698, 3_479_447_370_796_909));
@@ -164,7 +164,7 @@ mod tests {
     }
 
     #[test]
-    fn a_score_is_that_of_the_place_it_points_to() {
+    fn location_round_trips_through_its_score_within_a_metre() {
         for seed in 0..1_000 {
             let mut chance = fastrand::Rng::with_seed(seed);
             let longitude = chance.f64() * 360.0 - 180.0;

@@ -252,7 +252,7 @@ mod tests {
     }
 
     #[test]
-    fn random_payloads_of_every_type_are_refused_or_read() {
+    fn random_restore_payloads_of_every_type_never_panic() {
         let (mut chance, mut read) = (fastrand::Rng::with_seed(7), 0);
         for _ in 0..200_000 {
             let byte = |chance: &mut fastrand::Rng| if chance.bool() { chance.u8(..20) } else { chance.u8(..) };

@@ -163,7 +163,7 @@ mod tests {
     }
 
     #[test]
-    fn ids_are_read_written_and_ordered_as_their_names() {
+    fn entry_ids_parse_format_and_sort_like_their_cell_names() {
         assert_eq!(EntryId::parse(b"5-3", 0), Some(id(5, 3)));
         assert_eq!(EntryId::parse(b"5", u64::MAX), Some(id(5, u64::MAX)));
         assert_eq!(id(5, 3).to_string(), "5-3");
@@ -181,7 +181,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_removed_is_given_to_nothing_else() {
+    fn entry_id_is_not_reused_after_its_entry_or_stream_is_deleted() {
         let given = LastGiven::default();
         assert_eq!(given.next(None, 5, None), Some(id(5, 0)));
         // The entry has gone, and the stream is empty again.
@@ -197,7 +197,7 @@ mod tests {
     }
 
     #[test]
-    fn two_nodes_never_give_the_same_id_and_one_alone_counts_as_redis_does() {
+    fn two_nodes_issue_distinct_ids_and_a_single_node_counts_like_redis() {
         assert_eq!(EntryId::after(None, 5, None), Some(id(5, 0)));
         assert_eq!(EntryId::after(Some(id(5, 0)), 5, None), Some(id(5, 1)));
         assert_eq!(EntryId::after(None, 0, None), Some(id(0, 1)));

@@ -140,13 +140,13 @@ mod tests {
     }
 
     #[test]
-    fn a_token_of_three_owners_takes_at_most_a_hundred_and_twenty_characters() {
+    fn token_for_three_owners_is_at_most_120_characters() {
         assert!(text(&seals().seal(&observed(3), b"cart", &CellId::value())).len() <= 120);
     }
 
     /// Whoever makes one up has seen nothing.
     #[test]
-    fn only_what_this_cluster_has_sealed_is_taken() {
+    fn unsealed_token_or_token_of_another_cluster_is_rejected() {
         let (own, cell) = (seals(), CellId::value());
         for other in [Seals::default(), seals()] {
             let made_up = other.seal(&observed(1), b"cart", &cell);
@@ -158,7 +158,7 @@ mod tests {
 
     /// What it says went into the cell, and the key could not be read any more.
     #[test]
-    fn a_note_of_events_that_cannot_be_is_refused() {
+    fn token_with_an_out_of_range_counter_mark_is_rejected() {
         let mut forged = observed(1);
         let run = Dot { counter: MAX_RUN_EVENTS + 1, ..observed(1).context.dots().next().unwrap() };
         forged.seen = vec![replica::Seen { run, mark: crdt::Mark { upto: 1, total: 1.into() } }];

@@ -143,7 +143,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn places_are_names_or_addresses_of_either_family() {
+    fn host_names_ipv4_and_ipv6_parse_with_an_optional_port() {
         for (text, host, port) in [
             ("host", "host", None),
             ("host:1", "host", Some(1)),
@@ -166,7 +166,7 @@ mod tests {
     }
 
     #[test]
-    fn a_name_that_is_not_known_at_once_is_looked_up_again() {
+    fn failed_name_lookup_is_retried_until_the_timeout() {
         let mut looks = 0;
         let known = until_known(Duration::from_secs(60), || {
             looks += 1;

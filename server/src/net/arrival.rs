@@ -88,7 +88,7 @@ mod tests {
     use super::{note, waited};
 
     #[test]
-    fn the_system_knows_for_how_long_something_waits() {
+    fn kernel_timestamp_gives_the_wait_of_unread_data_without_consuming_it() {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_io().build().unwrap();
         runtime.block_on(async {
             let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();

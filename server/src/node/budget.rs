@@ -116,7 +116,7 @@ mod tests {
     }
 
     #[test]
-    fn answers_add_up_over_rounds_but_pages_of_keys_do_not() {
+    fn budget_accumulates_answers_across_rounds_but_releases_key_pages() {
         let page = || Answer::Page(vec![(vec![0; 50].into(), CellKind::Value)], None, Receipt::default());
         let mut budget = Budget::new(100);
         for _ in 0..3 {
@@ -131,7 +131,7 @@ mod tests {
     }
 
     #[test]
-    fn the_reply_of_a_write_is_never_dropped() {
+    fn write_reply_is_kept_even_over_budget() {
         let budget = Budget::new(100);
         assert_eq!(budget.admit(written(150)), written(150));
         assert_eq!(budget.finish(Reply::bulk(vec![0; 150])), Reply::bulk(vec![0; 150]));

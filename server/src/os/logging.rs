@@ -150,7 +150,7 @@ pub fn start(level: Option<&str>, format: LogFormat) {
 mod tests {
     /// Redis' level `warning` must not be taken for a module name, which would silence the log.
     #[test]
-    fn a_word_that_is_no_level_is_refused() {
+    fn unknown_log_level_is_rejected() {
         let are_taken =
             ["warn", "info,server=debug", "warning", "info,verbose", ""].map(|it| super::check_level(it).is_ok());
         assert_eq!(are_taken, [true, true, false, false, false]);

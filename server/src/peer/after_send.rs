@@ -49,7 +49,7 @@ mod tests {
     use super::AfterSend;
 
     #[tokio::test]
-    async fn work_is_done_in_its_order_and_behind_what_a_lane_was_given_before() {
+    async fn work_runs_in_order_after_frames_queued_earlier_are_sent() {
         let ((done, mut order), (lane, mut frames)) = (unbounded_channel(), unbounded_channel());
         let after_send = AfterSend::default();
         let store = |what| {

@@ -158,7 +158,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn deltas_to_another_zone_share_a_compressed_frame_and_a_request_does_not_wait() {
+    async fn cross_zone_deltas_share_a_compressed_frame_and_a_request_flushes_it() {
         on_link(true, false, async |sender, far, counters| {
             let began = Instant::now();
             (0..100).for_each(|_| assert!(send(sender, Ticket::NOBODY)));
@@ -177,7 +177,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_zone_that_takes_nothing_fills_a_bounded_queue() {
+    async fn queue_to_a_zone_that_returns_no_credit_is_bounded() {
         on_link(true, false, async |sender, _, _| {
             for _ in 0..20_000 {
                 if !(0..256).all(|_| send(sender, Ticket::NOBODY)) {
@@ -191,7 +191,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn an_idle_lane_to_a_stranger_sends_nothing_until_it_is_used() {
+    async fn idle_lane_to_a_non_neighbour_sends_no_heartbeats_until_used() {
         on_link(false, true, async |sender, far, _| {
             assert!(matches!(far.next().await.0, Received::Other(PeerFrame::Quiet)));
             assert!(timeout(Duration::from_secs(60), tokio::io::AsyncReadExt::read_u8(&mut far.0)).await.is_err());
@@ -202,7 +202,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_compressed_frame_that_is_damaged_or_announces_too_much_is_refused() {
+    async fn damaged_or_oversized_compressed_frame_is_refused() {
         let large = lz4_flex::compress_prepend_size(&vec![0; 2 << 20]);
         for (block, why) in [(&large[..], "over the limit"), (&[9, 0, 0, 0, 0xff], "decompress"), (&[], "decompress")] {
             let frame = end([&begin(&PeerFrame::Compressed, 0), block].concat());

@@ -194,7 +194,7 @@ mod tests {
     use crate::peer::lane::Lane;
 
     #[tokio::test(flavor = "current_thread")]
-    async fn what_is_dealt_with_makes_room_for_what_waits() {
+    async fn processed_frame_returns_credit_to_the_sender() {
         let (lane, limit) = (Lane::Requests, Lane::Requests.credit_bytes());
         let (credit, mut under_way) = (Credit::new(lane), UnderWay::new(lane, true));
         assert!(under_way.has_room(10 * limit), "one always may");
@@ -219,7 +219,7 @@ mod tests {
 
     /// Corrupt credit messages must be detected, or the lost credit stalls the connection for good.
     #[test]
-    fn a_word_that_cannot_have_been_said_is_refused() {
+    fn impossible_credit_report_is_refused() {
         let lane = Lane::Requests;
         let part = lane.part_bytes();
         for (word, is_said) in [(part, true), (2 * part, true), (part - 1, false), (2 * part + 1, false), (0, false)] {
@@ -236,7 +236,7 @@ mod tests {
 
     /// A small frame's credit must come back too, or a large frame behind it waits for ever.
     #[test]
-    fn a_frame_beyond_the_credit_follows_a_little_one() {
+    fn frame_larger_than_the_credit_can_follow_a_small_unreported_one() {
         let (credit, mut under_way) = (Credit::new(Lane::Bulk), UnderWay::new(Lane::Bulk, true));
         drop(credit.owe(50));
         under_way.sent(50);

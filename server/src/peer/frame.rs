@@ -292,7 +292,7 @@ mod tests {
     }
 
     #[test]
-    fn a_frame_is_read_at_its_place_only() {
+    fn replayed_skipped_or_foreign_frame_is_refused() {
         let sequence = || Sequence::new(7, Capabilities::OURS);
         let (mut out, mut writes) = (Vec::new(), sequence());
         (0..2).for_each(|_| append(&mut out, &encode(&beat()), &mut writes));
@@ -306,7 +306,7 @@ mod tests {
     }
 
     #[test]
-    fn a_frame_beyond_the_limit_is_refused_before_it_is_read() {
+    fn oversized_frame_is_refused_before_its_payload_is_read() {
         assert!(decode(&[255; 8]).unwrap_err().to_string().contains("limit"));
     }
 
@@ -322,7 +322,7 @@ mod tests {
 
     /// A flipped bit in a length must not leave both ends waiting for bytes that never come.
     #[test]
-    fn of_a_damaged_length_nothing_is_waited_for() {
+    fn damaged_length_fails_the_header_checksum_without_waiting_for_a_payload() {
         let sequence = || Sequence::new(7, Capabilities::OURS);
         let mut out = Vec::new();
         append(&mut out, BEAT, &mut sequence());

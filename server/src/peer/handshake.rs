@@ -122,7 +122,7 @@ mod tests {
     }
 
     #[test]
-    fn two_releases_speak_the_newest_version_that_both_know() {
+    fn negotiation_picks_the_newest_common_protocol_version() {
         let versions = |oldest, newest| Versions { oldest, newest };
         assert_eq!(versions(9, 9).common(versions(9, 10)), Some(9));
         assert_eq!(versions(9, 10).common(versions(10, 12)), Some(10));
@@ -130,7 +130,7 @@ mod tests {
     }
 
     #[test]
-    fn who_cannot_talk_is_told_why() {
+    fn cluster_or_version_mismatch_is_refused_with_a_reason() {
         let [one, other] = [1, 2].map(|n| ClusterId(Some(Uuid::from_u128(n))));
         assert_eq!(differences(Versions::OURS, one, one), None);
         assert_eq!(differences(Versions::OURS, ClusterId(None), one), None);
@@ -140,7 +140,7 @@ mod tests {
 
     /// A later release says more than this one understands.
     #[test]
-    fn what_a_greeting_says_beyond_what_is_known_is_passed_over() {
+    fn unknown_trailing_fields_of_a_hello_are_ignored() {
         #[derive(Serialize, Deserialize)]
         struct Later {
             hello: Hello,

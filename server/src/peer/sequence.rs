@@ -59,7 +59,7 @@ mod tests {
     use replica::Capabilities;
 
     #[test]
-    fn no_two_places_and_no_two_connections_are_alike() {
+    fn checksum_masks_differ_across_positions_and_connections() {
         let first_of = |salt| {
             let mut sequence = Sequence::new(salt, Capabilities::OURS);
             (0..1_000).map(|_| sequence.next()).collect::<Vec<_>>()
@@ -71,7 +71,7 @@ mod tests {
     }
 
     #[test]
-    fn frames_of_a_node_that_does_not_number_them_have_plain_sums() {
+    fn peer_without_numbered_frames_gets_unmasked_checksums() {
         let mut sequence = Sequence::new(7, Capabilities::default());
         assert_eq!([sequence.next(), sequence.next()], [0, 0]);
     }

@@ -83,7 +83,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_held_up_is_told_from_what_comes_as_always() {
+    fn delay_is_measured_against_the_baseline_despite_a_clock_offset() {
         // The clock of the sender began three seconds earlier, or it has taken so long to listen.
         let mut transit = Transit::new(Instant::now());
         assert_eq!(
@@ -99,7 +99,7 @@ mod tests {
 
     /// Messages from before a long pause must still count as late.
     #[test]
-    fn a_long_halt_is_noticed_like_a_short_one() {
+    fn stall_longer_than_the_baseline_window_is_still_detected() {
         for halt_ms in [2_000, 20_000, 31_000, 60_000] {
             let mut transit = Transit::new(Instant::now());
             read(&mut transit, &[(0, 0), (250, 250), (500, 500), (750, 750)]);
@@ -111,7 +111,7 @@ mod tests {
     }
 
     #[test]
-    fn clocks_may_drift_and_come_round() {
+    fn clock_drift_and_wraparound_do_not_count_as_delay() {
         let mut transit = Transit::new(Instant::now());
         // A second in three hours.
         let frames: Vec<(u64, u32)> = (0..50_000).map(|n| (n * 250, (n * 250 + n * 250 / 10_000) as u32)).collect();

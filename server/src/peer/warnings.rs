@@ -108,7 +108,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn nothing_is_said_twice_in_a_minute_and_no_more_than_so_much() {
+    fn warnings_are_deduplicated_and_capped_per_period() {
         let complaints = Complaints::default();
         let news = |n: usize| complaints.is_news(&format!("a stranger called {n}"));
         assert_eq!([news(0), news(0), news(1)], [true, false, true]);

@@ -182,7 +182,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_command_travels_as_a_call() {
+    fn borrowed_command_encodes_the_same_as_call_command() {
         let words: Vec<ByteString> = ["SET", "", &"v".repeat(300)].map(ByteString::from).into();
         let arguments = Arguments::kept(&words);
         assert_eq!(encode_command(&arguments), Call::Command(words.clone()).encode());

@@ -173,7 +173,7 @@ mod tests {
     }
 
     #[test]
-    fn a_session_comes_back_from_its_text_and_is_not_long() {
+    fn session_token_round_trips_and_stays_under_32_kib() {
         for partitions in [0, 1, PARTITIONS] {
             let before = seen(partitions);
             let text = before.to_text().unwrap();
@@ -185,7 +185,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_damaged_or_is_none_is_refused_and_changes_nothing() {
+    fn damaged_or_truncated_token_is_refused_and_leaves_the_session_unchanged() {
         let text = seen(2).to_text().unwrap();
         let into = Seen::default();
         for at in 0..text.len() {
@@ -198,7 +198,7 @@ mod tests {
     }
 
     quickcheck::quickcheck! {
-        fn any_body_is_refused_or_decodes(body: Vec<u8>) -> bool {
+        fn random_token_body_is_refused_or_decodes_to_a_bounded_size(body: Vec<u8>) -> bool {
             decode(&body).is_none_or(|contexts| contexts.len() <= body.len())
         }
     }

@@ -141,7 +141,7 @@ mod tests {
     }
 
     #[test]
-    fn the_short_way_reads_what_the_general_way_reads() {
+    fn number_fast_path_agrees_with_the_general_path() {
         for number in -12..=1200 {
             let line = format!("*{number}\r\n");
             assert_eq!(whole(line.as_bytes()), Some(number));
@@ -154,7 +154,7 @@ mod tests {
     }
 
     #[test]
-    fn the_limit_holds_the_short_way_too() {
+    fn line_limit_also_applies_to_short_numbers() {
         let error = ProtocolError::TooBigBulkCount;
         let mut cursor = Cursor::default();
         assert_eq!(cursor.number(b"$12\r\n", 2, &LENGTH_LINE), Err(error));

@@ -179,7 +179,7 @@ mod tests {
     }
 
     #[test]
-    fn the_layout_is_that_of_redis() {
+    fn doubles_are_formatted_like_redis() {
         let layouts = [
             (0.0, "0"),
             (-0.0, "-0"),
@@ -212,7 +212,7 @@ mod tests {
     }
 
     #[test]
-    fn every_text_reads_back_as_the_same_bits() {
+    fn formatted_double_parses_back_to_the_same_bits() {
         // Multiplying by an odd constant visits all kinds of bit patterns.
         let mut bits = 1_u64;
         for _ in 0..100_000 {

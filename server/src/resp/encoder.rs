@@ -189,7 +189,7 @@ mod tests {
     }
 
     #[test]
-    fn strings_errors_integers_and_arrays_are_the_same_in_both() {
+    fn strings_errors_integers_and_arrays_are_the_same_in_resp2_and_resp3() {
         assert_golden_in_both(Reply::ok(), "+OK\r\n");
         assert_golden_in_both(Reply::syntax_error(), "-ERR syntax error\r\n");
         assert_golden_in_both(Reply::from(-42), ":-42\r\n");
@@ -201,7 +201,7 @@ mod tests {
     }
 
     #[test]
-    fn an_error_is_one_line_whatever_it_quotes() {
+    fn line_breaks_in_an_error_become_spaces() {
         assert_golden_in_both(
             Reply::error("ERR unknown command 'a\r\n+OK\r\n'"),
             "-ERR unknown command 'a  +OK  '\r\n",
@@ -260,7 +260,7 @@ mod tests {
     }
 
     #[test]
-    fn replies_inside_of_replies_fall_back_too() {
+    fn nested_replies_also_fall_back_to_resp2_types() {
         assert_golden(
             Reply::array([Reply::set([0.5]), Reply::Null]),
             "*2\r\n*1\r\n$3\r\n0.5\r\n$-1\r\n",
@@ -300,7 +300,7 @@ mod tests {
     }
 
     #[test]
-    fn another_decoder_of_resp2_reads_every_shape_to_its_end() {
+    fn redis_protocol_crate_decodes_each_reply_type_in_resp2() {
         use redis_protocol::resp2::decode::decode;
         use redis_protocol::resp2::types::OwnedFrame;
 
@@ -329,7 +329,7 @@ mod tests {
     }
 
     #[test]
-    fn another_decoder_of_resp3_reads_every_shape_to_its_end() {
+    fn redis_protocol_crate_decodes_each_reply_type_in_resp3() {
         use redis_protocol::resp3::decode::complete::decode;
         use redis_protocol::resp3::types::OwnedFrame;
 

@@ -135,7 +135,7 @@ mod tests {
     }
 
     #[test]
-    fn double_quotes_keep_space_and_know_escapes() {
+    fn double_quotes_keep_spaces_and_decode_escapes() {
         assert_words(br#"SET "a b" "\n\r\t\b\a""#, &[b"SET", b"a b", b"\n\r\t\x08\x07"]);
         assert_words(br#""\x00\xfF\\\"\q""#, &[b"\x00\xff\\\"q"]);
         assert_words(br#""\xZZ\x1""#, &[b"xZZx1"]);
@@ -154,7 +154,7 @@ mod tests {
     }
 
     #[test]
-    fn a_quote_that_stays_open_or_is_followed_by_more_is_unbalanced() {
+    fn unclosed_quote_or_text_after_a_closing_quote_is_an_error() {
         for line in [&b"\""[..], b"'", b"\"a", b"'a", b"\"a\\", b"\"a\\\"", b"'a\\'", b"\"a\"b", b"'a'b", b"\"a\"\"b\""]
         {
             let error = ProtocolError::UnbalancedQuotes;

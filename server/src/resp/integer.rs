@@ -91,7 +91,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_written_reads_back() {
+    fn integers_round_trip_through_text() {
         for value in [0, 1, -1, 9, 10, -10, 99, 100, i64::MAX, i64::MIN] {
             let text = IntegerText::new(value);
             assert_eq!(text.as_bytes(), value.to_string().as_bytes());
@@ -101,7 +101,7 @@ mod tests {
     }
 
     #[test]
-    fn only_the_canonical_spelling_is_a_number() {
+    fn non_canonical_integers_are_rejected() {
         let refused = ["", "-", "+5", " 5", "5 ", "05", "00", "-0", "-05", "--5", "0x5", "5a", "1.0"];
         for text in refused {
             assert_eq!(parse_integer(text.as_bytes()), None, "{text:?}");

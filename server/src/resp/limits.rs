@@ -92,7 +92,7 @@ mod tests {
     const LIMITS: Limits = Limits { inline_bytes: 64, arguments: 100, bulk_bytes: 100_000, request_bytes: 1_000_000 };
 
     #[test]
-    fn a_limit_is_the_last_number_that_is_let_in() {
+    fn argument_count_and_length_limits_are_inclusive() {
         let access = Access::Authenticated;
         assert_eq!(LIMITS.admit_count(100, access), Ok(100));
         assert_eq!(LIMITS.admit_count(101, access), Err(ProtocolError::InvalidMultibulkLength));
@@ -101,7 +101,7 @@ mod tests {
     }
 
     #[test]
-    fn a_count_below_one_is_a_command_without_arguments_but_a_length_below_zero_is_an_error() {
+    fn negative_count_is_an_empty_command_but_negative_length_is_an_error() {
         let access = Access::Authenticated;
         assert_eq!(LIMITS.admit_count(i64::MIN, access), Ok(0));
         assert_eq!(LIMITS.admit_bulk(0, access), Ok(0));
@@ -109,7 +109,7 @@ mod tests {
     }
 
     #[test]
-    fn a_stranger_gets_ten_arguments_of_sixteen_kibibytes() {
+    fn unauthenticated_client_is_limited_to_10_arguments_of_16_kib() {
         let access = Access::Unauthenticated;
         assert_eq!(LIMITS.admit_count(10, access), Ok(10));
         assert_eq!(LIMITS.admit_count(11, access), Err(ProtocolError::UnauthenticatedMultibulkLength));

@@ -82,7 +82,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_texts_are_those_of_redis() {
+    fn protocol_error_messages_match_redis() {
         let texts = [
             (ProtocolError::InvalidMultibulkLength, "invalid multibulk length"),
             (ProtocolError::InvalidBulkLength, "invalid bulk length"),
@@ -100,7 +100,7 @@ mod tests {
     }
 
     #[test]
-    fn a_byte_that_does_not_print_is_escaped_and_a_quote_is_not() {
+    fn unprintable_byte_is_escaped_and_a_quote_is_not() {
         let text = |got| ProtocolError::ExpectedBulk { got }.to_string();
         assert!(text(0).ends_with(r"got '\x00'"));
         assert!(text(b'\r').ends_with(r"got '\r'"));

@@ -249,13 +249,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn no_value_becomes_null() {
+    fn none_converts_to_a_null_reply() {
         assert_eq!(Reply::from(None::<i64>), Reply::Null);
         assert_eq!(Reply::from(Some(5)), Reply::Integer(5));
     }
 
     #[test]
-    fn a_protocol_error_carries_the_code_err() {
+    fn protocol_error_reply_starts_with_err() {
         let reply = Reply::from(ProtocolError::InvalidBulkLength);
         assert!(reply.is_error());
         let text = "ERR Protocol error: invalid bulk length";
@@ -263,7 +263,7 @@ mod tests {
     }
 
     #[test]
-    fn a_command_is_named_in_lower_case() {
+    fn arity_error_names_the_command_in_lower_case() {
         let text = "ERR wrong number of arguments for 'get' command";
         assert_eq!(Reply::wrong_number_of_arguments("GET"), Reply::error(text));
     }

@@ -333,7 +333,7 @@ mod tests {
     }
 
     #[test]
-    fn a_shared_argument_shares_the_buffer_unless_it_was_unquoted() {
+    fn shared_arg_borrows_the_buffer_unless_the_command_is_inline() {
         let buffer = Bytes::from_static(SET);
         let mut scanner = Scanner::default();
         assert!(scanner.scan(&buffer).is_ok());
@@ -348,7 +348,7 @@ mod tests {
 
     #[test]
     #[should_panic(expected = "no argument 1")]
-    fn an_argument_beyond_the_last_is_a_bug_of_the_caller() {
+    fn argument_index_out_of_range_panics() {
         let mut scanner = Scanner::default();
         assert!(scanner.scan(b"PING\n").is_ok());
         scanner.arg(b"PING\n", 1);
@@ -356,7 +356,7 @@ mod tests {
 
     #[test]
     #[should_panic(expected = "only grows")]
-    fn a_buffer_that_lost_part_of_a_command_is_a_bug_of_the_caller() {
+    fn scan_panics_if_the_buffer_shrinks_within_a_command() {
         let mut scanner = Scanner::default();
         assert!(scanner.scan(&SET[..20]).is_ok());
         let _ = scanner.scan(&SET[..3]);

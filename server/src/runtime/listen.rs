@@ -407,7 +407,7 @@ mod tests {
     use super::nowhere;
 
     #[test]
-    fn a_node_that_is_told_of_at_no_address_meets_nobody() {
+    fn handshake_is_refused_if_either_node_advertises_a_wildcard_address() {
         let address = |text: &str| text.parse().expect("an address");
         let well = address("10.0.0.1:17001");
         assert_eq!(nowhere(well, address("[::1]:1")), None);

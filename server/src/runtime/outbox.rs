@@ -219,7 +219,7 @@ mod tests {
     }
 
     #[test]
-    fn as_much_begins_as_replies_like_those_before_would_fill() {
+    fn in_flight_limit_adapts_to_the_size_of_recent_replies() {
         let outbox = Outbox::default();
         let first = begin(&outbox);
         assert_eq!(first.len(), WAITING_BYTES / FIRST_REPLY_BYTES);
@@ -236,7 +236,7 @@ mod tests {
 
     /// Replies that are queued behind an unfinished one count against the limit too.
     #[test]
-    fn nothing_begins_while_too_much_waits_for_one_reply() {
+    fn no_command_starts_while_replies_behind_an_unfinished_one_exceed_the_limit() {
         let outbox = Outbox::default();
         let slots: Vec<_> = (0..10).map(|_| outbox.open_slot()).collect();
         slots[1..].iter().for_each(|slot| fill(&outbox, *slot, WAITING_BYTES / 8));

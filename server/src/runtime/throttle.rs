@@ -83,7 +83,7 @@ mod tests {
     }
 
     #[test]
-    fn copying_begins_slowly_slows_down_while_clients_wait_and_recovers_when_they_do_not() {
+    fn rate_doubles_from_slow_start_halves_while_p99_is_high_and_then_recovers() {
         let latencies = Latencies::default();
         let mut throttle = Throttle::new(&latencies);
         let mut second = |fast: u64, slow: u64| {
@@ -100,7 +100,7 @@ mod tests {
     }
 
     #[test]
-    fn a_few_slow_commands_of_a_quiet_node_say_nothing() {
+    fn slow_minority_of_a_small_sample_does_not_lower_the_rate() {
         let latencies = Latencies::default();
         let mut throttle = Throttle::new(&latencies);
         note(&latencies, 50, 1);
@@ -111,7 +111,7 @@ mod tests {
 
     /// A second in which a transfer lets few commands through, or none, must not count as a quiet one.
     #[test]
-    fn a_node_that_is_held_up_copies_more_slowly_though_it_answers_few_or_none() {
+    fn stalled_node_with_few_or_no_replies_keeps_a_lower_rate_until_idle() {
         let latencies = Latencies::default();
         let mut throttle = Throttle::new(&latencies);
         let mut second = |slow: u64| {
@@ -128,7 +128,7 @@ mod tests {
 
     /// The rate must not grow while nothing is transferred, or the next layout would stall clients.
     #[test]
-    fn each_time_copying_begins_it_begins_slowly() {
+    fn rate_resets_to_slow_start_after_ten_seconds_without_a_transfer() {
         let latencies = Latencies::default();
         let mut throttle = Throttle::new(&latencies);
         let mut second = |copied| {

@@ -386,7 +386,7 @@ mod tests {
 
     /// Running out of file descriptors is not damage, and must not get the records set aside.
     #[test]
-    fn what_the_system_refuses_is_not_taken_for_damage() {
+    fn os_error_is_not_treated_as_damage() {
         let first = |why| first_unreadable(&(Arc::new(Refused(why)) as Arc<dyn Engine>));
         let too_many = EngineError::Failed("too many open files".to_owned());
         assert_eq!(first(too_many.clone()).err(), Some(too_many));

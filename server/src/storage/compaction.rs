@@ -79,7 +79,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_quiet_tree_of_mostly_garbage_is_compacted_and_only_with_room() {
+    fn compaction_needs_idle_tables_of_mostly_garbage_and_enough_free_space() {
         for (usage, is_due) in [
             (megabytes(240, 0, 1_000), true),
             (megabytes(2_000, 10, 1_000), true),
@@ -94,14 +94,14 @@ mod tests {
     }
 
     #[test]
-    fn what_a_compaction_could_not_remove_causes_no_other() {
+    fn bytes_left_by_a_compaction_do_not_trigger_another() {
         let (mut policy, usage) = (Policy::default(), megabytes(240, 0, 1_000));
         policy.compacted(usage);
         assert!(!policy.is_due(usage) && !policy.is_due(usage));
     }
 
     #[test]
-    fn the_total_is_unknown_until_every_worker_knows_its_share() {
+    fn total_live_bytes_is_unknown_until_every_worker_reports() {
         let live = LiveBytes::new(2);
         live.note(0, Some(3));
         assert_eq!(live.total(), None);

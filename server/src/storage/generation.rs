@@ -396,7 +396,7 @@ mod tests {
     }
 
     #[test]
-    fn a_stack_of_generations_reads_like_a_map() {
+    fn stack_of_generations_matches_a_map_model() {
         for seed in 0..200 {
             let mut random = fastrand::Rng::with_seed(seed);
             let (mut model, mut stack) = (BTreeMap::<Vec<u8>, Vec<u8>>::new(), vec![Generation::default()]);
@@ -439,7 +439,7 @@ mod tests {
     }
 
     #[test]
-    fn a_record_that_was_known_to_be_absent_leaves_nothing_when_it_is_put_and_removed() {
+    fn put_then_remove_of_a_known_absent_record_leaves_no_tombstone() {
         let mut generation = Generation::default();
         generation.cache((b"Cppjob", None));
         generation.put((b"Cppjob", Some(b"value")), Origin::Edited);
@@ -448,7 +448,7 @@ mod tests {
     }
 
     #[test]
-    fn a_copy_does_not_see_later_edits() {
+    fn partition_snapshot_does_not_see_later_edits() {
         let mut generation = Generation::default();
         generation.put((b"K\0\x07key", Some(b"old")), Origin::Edited);
         let copy = generation.of_partition(7);

@@ -87,7 +87,7 @@ mod tests {
     use super::Identity;
 
     #[test]
-    fn an_incarnation_is_never_taken_twice_even_from_a_restored_copy() {
+    fn incarnation_increases_and_follows_the_clock_after_a_restore() {
         let copy = Identity::fresh();
         let first = copy.next();
         assert!(first.next().incarnation > first.incarnation);

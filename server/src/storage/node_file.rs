@@ -134,7 +134,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn in_which_run_it_joined_is_known_until_it_moves() {
+    fn join_incarnation_survives_restarts_until_the_address_changes() {
         let folder = tempfile::tempdir().unwrap();
         let start = |joins, moves| {
             let before = NodeFile::read(folder.path()).unwrap().map_or_else(Identity::fresh, |plate| plate.identity);
@@ -150,7 +150,7 @@ mod tests {
     }
 
     #[test]
-    fn it_reads_back_and_no_changed_bit_is_taken_for_a_name() {
+    fn node_file_round_trips_and_any_flipped_bit_is_an_error() {
         let folder = tempfile::tempdir().unwrap();
         assert_eq!(NodeFile::read(folder.path()).unwrap(), None);
         let plate = NodeMetadata { identity: Identity::fresh(), members: None };

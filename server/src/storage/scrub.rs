@@ -67,7 +67,7 @@ mod tests {
     use super::Scrubs;
 
     #[test]
-    fn what_the_workers_have_read_adds_up() {
+    fn scrub_progress_sums_the_partitions_of_all_workers() {
         let scrubs = Scrubs::new(2);
         assert_eq!(scrubs.partitions_read(), Some(0), "a node begins with a scrub");
         scrubs.note(0, Some(100));

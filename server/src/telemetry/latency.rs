@@ -213,7 +213,7 @@ mod tests {
     use super::{BOUNDS_MICROS, Family, Histogram};
 
     #[test]
-    fn a_time_is_counted_in_the_first_bucket_that_it_does_not_exceed() {
+    fn sample_is_counted_in_the_first_bucket_that_it_does_not_exceed() {
         let histogram = Histogram::default();
         for micros in [0, 10, 11, 1_000_000_000] {
             histogram.note(Duration::from_micros(micros));
@@ -226,7 +226,7 @@ mod tests {
     }
 
     #[test]
-    fn families_are_told_apart() {
+    fn command_groups_map_to_distinct_families() {
         assert_ne!(Family::of("set"), Family::of("string"));
         assert_eq!(Family::of("none"), Family::NONE);
     }

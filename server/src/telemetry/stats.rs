@@ -204,7 +204,7 @@ mod tests {
     use super::{ERROR_CODES, FURTHER, Stats};
 
     #[test]
-    fn errors_are_counted_by_their_codes_which_nobody_can_make_many() {
+    fn errors_are_counted_by_code_and_distinct_codes_are_capped() {
         let stats = Stats::default();
         stats.error("BUSY 7 bytes wait");
         (0..2 * ERROR_CODES).for_each(|n| stats.error(&format!("E{n} of a script")));

@@ -480,7 +480,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn flags_of_tls_are_not_passed_over_where_there_is_none() {
+    fn tls_flags_with_a_plain_address_are_an_error() {
         let ca = Trust { tls_ca: Some("ca.pem".into()), ..Trust::default() };
         let name = Trust { tls_name: Some("host".to_owned()), ..Trust::default() };
         for trust in [&ca, &name] {
@@ -493,7 +493,7 @@ mod tests {
     }
 
     #[test]
-    fn addresses_are_taken_as_clients_write_them() {
+    fn address_parses_host_port_bare_port_and_redis_urls() {
         let plain: Address = "10.0.0.1:7001".parse().unwrap();
         assert_eq!((plain.to_string().as_str(), &plain.password), ("10.0.0.1:7001", &None));
         assert_eq!("7001".parse::<Address>().unwrap().to_string(), "127.0.0.1:7001");

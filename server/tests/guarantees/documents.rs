@@ -24,7 +24,7 @@ fn heal(cluster: &mut Cluster) {
 /// A document exists as long as one of its creations was seen by no deletion. It has what was written under those, and
 /// nothing that was written only under others. No time is involved: a marker that expires could not give that.
 #[test]
-fn a_deletion_ends_exactly_the_creations_that_it_has_seen() {
+fn del_removes_exactly_the_document_creations_it_has_seen() {
     let steps = number("DOTTED_STEPS", 4) as u32;
     for plan in 0..5_usize.pow(steps) {
         let mut cluster = Cluster::new(&[0; 3], 1);
@@ -65,7 +65,7 @@ fn a_deletion_ends_exactly_the_creations_that_it_has_seen() {
 }
 
 #[test]
-fn a_snapshot_that_was_cut_off_for_long_does_not_bring_a_deleted_document_back() {
+fn snapshot_from_a_long_netsplit_does_not_revive_a_deleted_document() {
     let mut cluster = Cluster::new(&[0; 3], 1);
     cluster.run(0, "JSON.SET k $ {}");
     cluster.split(&[0]);

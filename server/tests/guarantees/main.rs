@@ -23,7 +23,7 @@ fn number(name: &str, otherwise: u64) -> u64 {
 }
 
 #[test]
-fn every_reply_is_that_of_the_specification() {
+fn random_scenarios_reply_as_the_specification_says() {
     let (first, threads) =
         (number("DOTTED_FIRST_SEED", 0), std::thread::available_parallelism().map_or(1, usize::from));
     let seeds = first..first + number("DOTTED_SEEDS", 1_000);
@@ -41,7 +41,7 @@ fn every_reply_is_that_of_the_specification() {
 }
 
 #[test]
-fn a_write_under_a_ttl_expires_with_it_although_another_clock_is_fast() {
+fn member_added_under_a_ttl_expires_with_the_key_despite_clock_skew() {
     let text = "== skew 3 3\nb: SADD s x\na: PEXPIRE s 100\na: SADD s y\nsleep 1\na: SMEMBERS s => []";
     let scenario = Scenario { skews_ms: vec![0, 400, 0], ..Scenario::parse(text) };
     scenario.check().unwrap_or_else(|fault| panic!("{}", scenario.text(&fault)));
@@ -77,7 +77,7 @@ fn flushdb_removes_the_groups_of_streams_without_entries_in_its_database_only() 
 }
 
 #[test]
-fn every_write_command_is_generated() {
+fn scenario_generator_covers_every_write_command() {
     let mut generated = BTreeSet::new();
     for line in (0..1_000).flat_map(|seed| generate::scenario(seed).lines) {
         let Line::Run { command, .. } = line else { continue };
@@ -97,7 +97,7 @@ fn every_write_command_is_generated() {
 }
 
 #[test]
-fn the_examples_of_the_manual_hold() {
+fn examples_in_guarantees_md_match_the_server_and_the_specification() {
     let manual = include_str!("../../../docs/guarantees.md");
     let examples: Vec<Scenario> = manual
         .split("```")

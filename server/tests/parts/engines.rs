@@ -21,7 +21,7 @@ fn key(n: u8) -> Vec<u8> {
 }
 
 #[test]
-fn batches_read_back_as_a_map_would_also_after_opening_again() {
+fn engine_matches_a_btreemap_model_before_and_after_reopening() {
     fn holds(batches: Vec<Vec<(u8, Option<u8>)>>, from: u8, upto: u8) -> bool {
         let (from, upto) = (key(from).min(key(upto)), key(from).max(key(upto)));
         let range: KeyRange<'_> = (Bound::Included(&from), Bound::Excluded(&upto));
@@ -57,7 +57,7 @@ fn batches_read_back_as_a_map_would_also_after_opening_again() {
 
 /// A kill while the directory is being created must not leave an engine that cannot be opened.
 #[test]
-fn new_records_are_seen_under_their_name_only_when_they_are_whole() {
+fn new_store_directory_appears_only_when_fully_created() {
     let last_made =
         [(EngineKind::Fjall, "records", "keyspaces/1/current"), (EngineKind::Redb, "records.redb", "data.redb")];
     for (kind, name, last) in last_made {
@@ -74,7 +74,7 @@ fn new_records_are_seen_under_their_name_only_when_they_are_whole() {
 }
 
 #[test]
-fn a_visit_ends_where_it_is_told_to() {
+fn scan_stops_when_the_visitor_breaks() {
     for kind in KINDS {
         let folder = tempfile::tempdir().unwrap();
         let engine = opened(kind, folder.path());
@@ -92,7 +92,7 @@ fn a_visit_ends_where_it_is_told_to() {
 
 /// Each writer writes its own keys again and again; what it has written when somebody begins to look, that one sees.
 #[test]
-fn several_threads_see_all_that_was_written_before_they_looked() {
+fn concurrent_readers_see_every_earlier_write() {
     const WRITERS: usize = 3;
     const TURNS: u8 = 100;
     const PATIENCE: Duration = Duration::from_secs(20);
@@ -159,7 +159,7 @@ fn a_directory_of_one_engine_is_refused_to_another() {
 }
 
 #[test]
-fn memory_leaves_nothing_behind() {
+fn memory_engine_writes_no_files_and_cannot_be_repaired() {
     let folder = tempfile::tempdir().unwrap();
     let engine = opened(EngineKind::Memory, folder.path());
     write(engine.as_ref(), &[(b"k".to_vec(), Some(b"v".to_vec()))].into(), Sync::Disk);
@@ -233,7 +233,7 @@ fn copy_cutting(from: &Path, to: &Path, cut: u64) -> std::io::Result<()> {
 
 /// So much is written that checkpoints start and delete segments of the log, and redb uses its pages again.
 #[test]
-fn a_scrub_takes_nothing_for_damage_that_is_written_meanwhile() {
+fn scrub_reports_no_damage_during_concurrent_writes() {
     for kind in ON_DISK {
         let folder = tempfile::tempdir().unwrap();
         let engine = opened(kind, folder.path());

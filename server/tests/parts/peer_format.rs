@@ -319,7 +319,7 @@ fn bytes(hex: &str) -> Vec<u8> {
 }
 
 #[test]
-fn frames_are_what_they_were() {
+fn peer_frames_encode_and_decode_as_in_the_golden_file() {
     let (hello, replies) = greetings();
     let mut now: Vec<(&str, String)> = vec![("hello", hex(&postcard::to_allocvec(&hello).unwrap()))];
     now.extend(

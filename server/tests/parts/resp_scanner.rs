@@ -34,7 +34,7 @@ fn an_inline_command_gives_its_words() {
 }
 
 #[test]
-fn nothing_to_do_is_a_command_without_arguments() {
+fn blank_lines_and_empty_arrays_are_commands_without_arguments() {
     for bytes in [&b"\n"[..], b"\r\n", b"  \r\n", b"*0\r\n", b"*-1\r\n", b"*-10\r\n"] {
         assert!(command(bytes).is_empty(), "{}", bytes.escape_ascii());
     }
@@ -57,7 +57,7 @@ fn pipelined_commands_come_one_by_one() {
 }
 
 #[test]
-fn a_partial_command_says_how_many_bytes_are_useful() {
+fn partial_command_reports_the_minimum_bytes_needed() {
     let mut scanner = Scanner::default();
     assert_eq!(scanner.scan(b""), incomplete(1));
     assert_eq!(scanner.scan(b"*1\r"), incomplete(4));
@@ -71,7 +71,7 @@ fn a_partial_command_says_how_many_bytes_are_useful() {
 
 /// The end of a line is put where a second search would find it.
 #[test]
-fn no_end_of_line_is_looked_for_twice() {
+fn search_for_a_line_end_resumes_instead_of_rescanning() {
     let mut scanner = Scanner::default();
     assert_eq!(scanner.scan(b"PING    "), incomplete(9));
     assert_eq!(scanner.scan(b"PING\n    "), incomplete(10));
@@ -82,7 +82,7 @@ fn no_end_of_line_is_looked_for_twice() {
 }
 
 #[test]
-fn an_announced_length_costs_no_memory() {
+fn declared_length_allocates_no_memory() {
     let mut scanner = Scanner::default();
     let announced = b"*1048576\r\n$16777216\r\n";
     assert_eq!(scanner.scan(announced), incomplete(16_777_239));
@@ -90,7 +90,7 @@ fn an_announced_length_costs_no_memory() {
 }
 
 #[test]
-fn a_limit_as_large_as_an_address_does_not_overflow() {
+fn limits_of_usize_max_do_not_overflow() {
     let limits = Limits { bulk_bytes: usize::MAX, request_bytes: usize::MAX, ..Limits::default() };
     let mut scanner = Scanner::new(limits, Access::Authenticated);
     let announced = b"*1\r\n$9223372036854775807\r\n";
@@ -115,7 +115,7 @@ fn the_memory_of_a_large_command_is_given_back() {
 }
 
 #[test]
-fn a_count_that_is_no_canonical_number_is_an_invalid_multibulk_length() {
+fn malformed_or_oversized_count_is_an_invalid_multibulk_length() {
     for count in ["", "x", "+1", " 1", "01", "1 ", "-0", "1048577", "3000000000"] {
         let bytes = format!("*{count}\r\n");
         let error = error(bytes.as_bytes());
@@ -125,7 +125,7 @@ fn a_count_that_is_no_canonical_number_is_an_invalid_multibulk_length() {
 }
 
 #[test]
-fn a_length_that_is_no_canonical_number_is_an_invalid_bulk_length() {
+fn malformed_or_oversized_length_is_an_invalid_bulk_length() {
     for length in ["", "x", "+1", " 1", "01", "1 ", "-0", "-1", "16777217"] {
         let bytes = format!("*1\r\n${length}\r\n");
         let error = error(bytes.as_bytes());
@@ -135,14 +135,14 @@ fn a_length_that_is_no_canonical_number_is_an_invalid_bulk_length() {
 }
 
 #[test]
-fn a_length_that_misses_the_end_of_its_argument_is_an_invalid_bulk_length() {
+fn argument_not_ending_at_its_declared_length_is_an_invalid_bulk_length() {
     for bytes in [&b"*1\r\n$3\r\nab\r\n\r\n"[..], b"*1\r\n$1\r\nab\r\n"] {
         assert_eq!(error(bytes), ProtocolError::InvalidBulkLength);
     }
 }
 
 #[test]
-fn an_argument_begins_with_a_dollar_sign() {
+fn argument_without_a_dollar_sign_is_a_protocol_error() {
     let nested = b"*2\r\n$3\r\nGET\r\n*1\r\n";
     assert_eq!(error(nested), ProtocolError::ExpectedBulk { got: b'*' });
     let fooz = error(b"*3\r\n$3\r\nSET\r\n$1\r\nx\r\nfooz\r\n");
@@ -168,7 +168,7 @@ fn a_line_may_be_as_long_as_the_limit_and_no_longer() {
 }
 
 #[test]
-fn a_stranger_may_send_little_until_its_access_changes() {
+fn unauthenticated_limits_apply_until_authentication() {
     let mut scanner = Scanner::new(Limits::default(), Access::Unauthenticated);
     let auth = b"*2\r\n$4\r\nAUTH\r\n$1\r\nx\r\n";
     assert_eq!(scanner.scan(auth), Ok(Scan::Command { len: auth.len() }));
@@ -181,7 +181,7 @@ fn a_stranger_may_send_little_until_its_access_changes() {
 }
 
 #[test]
-fn an_error_is_final() {
+fn scanner_repeats_its_error_on_every_later_scan() {
     let mut scanner = Scanner::default();
     let error = scanner.scan(b"*x\r\n").unwrap_err();
     assert_eq!(scanner.scan(b"*x\r\n*1\r\n$4\r\nPING\r\n"), Err(error));

@@ -250,18 +250,18 @@ fn check(property: fn(Stream) -> bool, seed: u64) {
 }
 
 #[test]
-fn both_find_the_same_first_command() {
+fn scanner_and_redis_protocol_decode_the_same_first_command() {
     check(agrees_with_the_decoder, 0x0d07_7ed1);
 }
 
 #[test]
-fn the_scanner_sees_the_same_however_the_bytes_are_cut() {
+fn scan_result_does_not_depend_on_how_the_input_is_split() {
     check(agrees_with_itself_in_pieces, 0x0d07_7ed2);
 }
 
 /// Without this, the properties above could hold because nothing was tried.
 #[test]
-fn the_streams_reach_every_outcome() {
+fn generated_inputs_cover_commands_pipelines_partial_input_and_errors() {
     let mut g = Gen::from_size_and_seed(SIZE, 0x0d07_7ed3);
     let (mut compared, mut pipelined, mut incomplete) = (0, 0, 0);
     let mut errors = Vec::new();

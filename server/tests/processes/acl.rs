@@ -14,7 +14,7 @@ fn as_user(node: &Process, user: &str) -> Client {
 }
 
 #[test]
-fn users_are_kept_in_a_file() {
+fn acl_file_is_saved_and_loaded_and_an_invalid_one_changes_nothing() {
     let folder = tempfile::tempdir().expect("a directory");
     let (data, file) = (folder.path().join("data"), folder.path().join("users.acl"));
     std::fs::write(&file, "# people\nuser ann on >secret ~ann:* +@all -@dangerous\n").expect("it is written");
@@ -60,7 +60,7 @@ fn users_are_kept_in_a_file() {
 }
 
 #[test]
-fn what_changes_counts_at_once() {
+fn acl_changes_apply_to_open_connections_at_once() {
     let folder = tempfile::tempdir().expect("a directory");
     let node = Process::serve(folder.path(), &["--in-memory"]);
     let mut root = node.client();
@@ -94,7 +94,7 @@ fn what_changes_counts_at_once() {
 
 /// The user is one of the node that is asked; its keys are coordinated by each of the three.
 #[test]
-fn scripts_and_transactions_have_the_rights_of_who_sent_them_wherever_they_are_carried_out() {
+fn scripts_and_transactions_keep_the_callers_acl_on_any_coordinator() {
     let folder = tempfile::tempdir().expect("a directory");
     let [a, b, c] = three_nodes(folder.path());
     assert_eq!(a.client().run("ACL SETUSER ann on >secret ~{k*}mine &* +@all -lpush"), "OK");
@@ -167,7 +167,7 @@ fn http(address: &str, login: Option<&str>, request: &str) -> String {
 }
 
 #[test]
-fn http_knows_the_same_users() {
+fn http_api_enforces_the_same_acl_users() {
     let folder = tempfile::tempdir().expect("a directory");
     let node = Process::serve(folder.path(), &["--in-memory", "--http", "127.0.0.1:0"]);
     let mut root = node.client();
@@ -205,7 +205,7 @@ fn http_knows_the_same_users() {
 /// The command inside `DOT.WITH`, and a map script, must run with the user's permissions. Otherwise a reader could
 /// grant itself any right.
 #[test]
-fn nothing_of_the_node_is_done_by_way_of_keys() {
+fn dot_with_and_map_scripts_cannot_run_admin_commands() {
     let folder = tempfile::tempdir().expect("a directory");
     let node = Process::serve(folder.path(), &[]);
     let mut root = node.client();
@@ -234,7 +234,7 @@ fn nothing_of_the_node_is_done_by_way_of_keys() {
 
 /// GEORADIUS writes where it stores, and only there.
 #[test]
-fn what_is_stored_is_written() {
+fn geo_store_commands_need_permission_for_source_and_destination() {
     let folder = tempfile::tempdir().expect("a directory");
     let node = Process::serve(folder.path(), &[]);
     let mut root = node.client();

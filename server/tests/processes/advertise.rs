@@ -12,7 +12,7 @@ fn anywhere(data: &std::path::Path, name: &str, more: &[&str]) -> Process {
 }
 
 #[test]
-fn nodes_at_every_address_form_a_cluster_where_they_say_they_are() {
+fn nodes_on_a_wildcard_address_form_a_cluster_at_their_advertised_host() {
     let data = tempfile::tempdir().expect("a directory");
     let a = anywhere(&data.path().join("a"), "a", &[]);
     let at = a.peer_address();
@@ -44,7 +44,7 @@ fn nodes_at_every_address_form_a_cluster_where_they_say_they_are() {
 }
 
 #[test]
-fn ports_are_advertised_as_well_where_they_are_others() {
+fn advertised_client_and_peer_ports_override_the_bound_ones() {
     let data = tempfile::tempdir().expect("a directory");
     let flags = ["--advertise", "192.0.2.7:7001", "--peer-advertise", "192.0.2.8:7002", "--in-memory"];
     let node = Process::serve(data.path(), &flags);
@@ -57,7 +57,7 @@ fn ports_are_advertised_as_well_where_they_are_others() {
 }
 
 #[test]
-fn a_node_that_joins_by_name_waits_for_the_other_to_start() {
+fn join_by_host_name_waits_for_the_seed_to_start() {
     let data = tempfile::tempdir().expect("a directory");
     let port = three_free_ports();
     let (listen, join) = (format!("127.0.0.1:{port}"), format!("localhost:{}", port + 10_000));
@@ -78,7 +78,7 @@ fn a_node_that_joins_by_name_waits_for_the_other_to_start() {
 /// Its members would be told to find it at `0.0.0.0`, where each finds itself.
 #[test]
 #[ignore = "long: restarts nodes or waits for timeouts"]
-fn a_node_that_is_told_of_at_no_address_is_joined_by_nobody() {
+fn joining_a_node_that_advertises_a_wildcard_address_is_refused() {
     let data = tempfile::tempdir().expect("a directory");
     let first = Process::serve(&data.path().join("a"), &["--listen", "0.0.0.0:0", "--peer-listen", "0.0.0.0:0"]);
     let address = first.address.replace("0.0.0.0", "127.0.0.1");
@@ -94,7 +94,7 @@ fn a_node_that_is_told_of_at_no_address_is_joined_by_nobody() {
 
 #[test]
 #[ignore = "long: restarts nodes or waits for timeouts"]
-fn what_cannot_be_reached_is_said_before_anything_starts() {
+fn unreachable_or_invalid_addresses_fail_the_start() {
     let data = tempfile::tempdir().expect("a directory");
     let data = data.path().join("data");
     let data = data.to_str().expect("a path");

@@ -6,7 +6,7 @@ use replica::{Actor, Dot, Incarnation, NodeId};
 
 /// A forged context that covers future writes would delete each of them after it is acknowledged.
 #[test]
-fn a_context_that_was_made_up_is_refused_and_hides_no_write() {
+fn forged_context_is_refused_and_hides_no_later_write() {
     let data = tempfile::tempdir().unwrap();
     let node = Process::serve(data.path(), &[]);
     let mut client = node.client();
@@ -24,7 +24,7 @@ fn a_context_that_was_made_up_is_refused_and_hides_no_write() {
 }
 
 #[test]
-fn malformed_frames_are_answered_and_cost_only_their_connection() {
+fn malformed_frame_gets_a_protocol_error_and_closes_only_its_connection() {
     let data = tempfile::tempdir().unwrap();
     let node = Process::serve(data.path(), &[]);
     let frames: [&[u8]; 6] = [
@@ -49,7 +49,7 @@ fn malformed_frames_are_answered_and_cost_only_their_connection() {
 }
 
 #[test]
-fn wrong_commands_arities_types_and_numbers_have_the_texts_clients_know() {
+fn invalid_commands_arities_types_and_numbers_get_the_expected_errors() {
     let data = tempfile::tempdir().unwrap();
     let node = Process::serve(data.path(), &["--max-value-bytes", "1000"]);
     let mut client = node.client();
@@ -95,7 +95,7 @@ fn wrong_commands_arities_types_and_numbers_have_the_texts_clients_know() {
 }
 
 #[test]
-fn a_token_works_on_its_own_cell_only_and_replaces_nothing_its_owner_has_not_read() {
+fn context_token_is_bound_to_its_cell_and_replaces_only_the_siblings_read() {
     let data = tempfile::tempdir().unwrap();
     let node = Process::serve(data.path(), &[]);
     let mut client = node.client();
@@ -121,7 +121,7 @@ fn a_token_works_on_its_own_cell_only_and_replaces_nothing_its_owner_has_not_rea
 }
 
 #[test]
-fn random_bytes_on_the_peer_port_change_nothing() {
+fn garbage_on_the_peer_port_leaves_the_node_serving() {
     let data = tempfile::tempdir().unwrap();
     let node = Process::serve(data.path(), &[]);
     for bytes in [&b"GET / HTTP/1.1\r\n\r\n"[..], b"DOTTED\x01\xff\xff\xff\xff", b"DOTTED\x09", &request(&["PING"])] {
@@ -132,7 +132,7 @@ fn random_bytes_on_the_peer_port_change_nothing() {
 }
 
 #[test]
-fn a_client_that_has_said_all_it_wants_to_still_gets_its_answers() {
+fn half_closed_connection_still_gets_its_replies() {
     let data = tempfile::tempdir().unwrap();
     let node = Process::serve(data.path(), &[]);
     let mut client = node.client();
@@ -145,7 +145,7 @@ fn a_client_that_has_said_all_it_wants_to_still_gets_its_answers() {
 
 /// A web page may have a browser send anything anywhere; the lines of its body were carried out as inline commands.
 #[test]
-fn a_request_of_http_ends_its_connection_before_its_body_is_taken_for_commands() {
+fn http_request_on_the_resp_port_is_closed_before_its_body_runs_as_commands() {
     let data = tempfile::tempdir().unwrap();
     let node = Process::serve(data.path(), &["--in-memory"]);
     node.client().run("SET k v");
@@ -160,7 +160,7 @@ fn a_request_of_http_ends_its_connection_before_its_body_is_taken_for_commands()
 
 #[test]
 #[ignore = "needs a network interface other than loopback"]
-fn without_a_password_clients_of_other_machines_are_told_why_they_are_refused() {
+fn without_a_password_remote_clients_get_a_denied_error() {
     let listed = std::process::Command::new("hostname").arg("-I").output().expect("hostname runs").stdout;
     let own = String::from_utf8_lossy(&listed).split_whitespace().find_map(|it| it.parse::<std::net::Ipv4Addr>().ok());
     let own = own.expect("an IPv4 address other than loopback");
@@ -188,7 +188,7 @@ fn without_a_password_clients_of_other_machines_are_told_why_they_are_refused() 
 
 /// Deeply nested `DOT.WITH` must not overflow the stack.
 #[test]
-fn a_command_within_a_command_within_a_command_is_refused() {
+fn deeply_nested_dot_with_is_refused_without_a_stack_overflow() {
     let folder = tempfile::tempdir().expect("a directory");
     let node = Process::serve(folder.path(), &[]);
     let mut client = node.client();
@@ -206,7 +206,7 @@ fn a_command_within_a_command_within_a_command_is_refused() {
 
 /// Group names are part of record keys, and the engine aborts on keys over 64 KiB.
 #[test]
-fn long_names_of_groups_and_consumers_are_refused_and_end_no_node() {
+fn oversized_group_and_consumer_names_are_refused_without_a_crash() {
     let data = tempfile::tempdir().unwrap();
     let node = Process::serve(data.path(), &[]);
     let (mut client, long) = (node.client(), "x".repeat(70_000));
@@ -233,7 +233,7 @@ fn long_names_of_groups_and_consumers_are_refused_and_end_no_node() {
 
 /// Idle connections must not use up the file descriptors that the storage needs.
 #[test]
-fn idle_connections_leave_files_for_the_storage() {
+fn client_limit_leaves_file_descriptors_for_storage() {
     let data = tempfile::tempdir().unwrap();
     let mut command = std::process::Command::new("sh");
     command.args(["-c", r#"ulimit -n 300 && exec "$0" serve --listen 127.0.0.1:0 --durability none --data "$1""#]);
@@ -249,7 +249,7 @@ fn idle_connections_leave_files_for_the_storage() {
 
 /// A node that is started with a password must not accept clients without one.
 #[test]
-fn a_password_that_the_file_of_users_overrules_is_not_passed_over() {
+fn requirepass_overridden_by_the_acl_file_fails_the_start_or_is_logged() {
     let data = tempfile::tempdir().unwrap();
     let file = data.path().join("users.acl");
     let serve = |line: &str| {

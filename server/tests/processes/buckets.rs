@@ -5,7 +5,7 @@
 use crate::support::{Process, three_nodes};
 
 #[test]
-fn what_is_decided_at_one_node_holds_at_all_and_one_request_may_ask_for_something_else() {
+fn bucket_quorums_apply_on_every_node_and_dot_with_overrides_them() {
     let data = tempfile::tempdir().unwrap();
     let nodes = three_nodes(data.path());
     let [mut a, mut b, mut c] = nodes.each_ref().map(Process::client);
@@ -39,7 +39,7 @@ fn what_is_decided_at_one_node_holds_at_all_and_one_request_may_ask_for_somethin
 }
 
 #[test]
-fn of_what_is_decided_on_two_sides_of_a_cut_the_strictest_holds_until_somebody_has_seen_both() {
+fn concurrent_bucket_settings_merge_to_the_strictest_until_overwritten() {
     let data = tempfile::tempdir().unwrap();
     let nodes = three_nodes(data.path());
     let [mut a, mut b, mut c] = nodes.each_ref().map(Process::client);
@@ -59,7 +59,7 @@ fn of_what_is_decided_on_two_sides_of_a_cut_the_strictest_holds_until_somebody_h
 }
 
 #[test]
-fn buckets_survive_kills_and_flushes_and_are_told_to_who_joins() {
+fn buckets_survive_a_kill_and_flushall_and_reach_a_joining_node() {
     let data = tempfile::tempdir().unwrap();
     let mut node = Process::serve(&data.path().join("a"), &["--name", "a"]);
     let mut client = node.client();
@@ -78,7 +78,7 @@ fn buckets_survive_kills_and_flushes_and_are_told_to_who_joins() {
 }
 
 #[test]
-fn what_makes_no_sense_is_refused() {
+fn invalid_bucket_settings_are_refused() {
     let data = tempfile::tempdir().unwrap();
     let node = Process::serve(data.path(), &["--in-memory"]);
     let mut client = node.client();

@@ -53,7 +53,7 @@ fn two_nodes_with_one_slot(data: &std::path::Path) -> [Process; 2] {
 
 #[test]
 #[ignore = "needs Celery, RQ, dramatiq, huey and limits"]
-fn job_queues_and_rate_limits_of_python() {
+fn python_job_queues_and_rate_limiters_work_on_a_one_slot_cluster() {
     let data = tempfile::tempdir().expect("a directory");
     let [_first, second] = two_nodes_with_one_slot(data.path());
     run("python3", "frameworks.py", &[port(&second)]);
@@ -82,7 +82,7 @@ fn bull_and_bullmq_run_every_job_of_bulk_adds_flows_and_retries() {
 
 #[test]
 #[ignore = "needs Sidekiq"]
-fn sidekiq_runs_every_large_job_that_is_scheduled_or_fails() {
+fn sidekiq_runs_every_large_scheduled_or_retried_job() {
     let data = tempfile::tempdir().expect("a directory");
     let one = Process::serve(&data.path().join("alone"), &[]);
     run("ruby", "sidekiq_jobs.rb", &[port(&one)]);
@@ -105,6 +105,6 @@ fn json_of_redis_py() {
 
 #[test]
 #[ignore = "needs node-redis"]
-fn json_of_node_redis() {
+fn node_redis_json_commands_work() {
     try_with("node", "node_redis_json.js");
 }

@@ -16,7 +16,7 @@ fn table_megabytes(data: &Path) -> u64 {
 
 #[test]
 #[ignore = "long: waits for a compaction"]
-fn removed_data_leaves_the_disk_and_the_rest_survives_a_kill() {
+fn compaction_frees_flushed_data_and_later_writes_survive_a_kill() {
     let data = tempfile::tempdir().unwrap();
     let mut node = Process::serve(data.path(), &[]);
     let (mut client, mut random) = (node.client(), fastrand::Rng::with_seed(1));

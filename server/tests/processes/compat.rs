@@ -224,7 +224,7 @@ fn extract(release: Release, data: &Path, patterns: &[&str]) {
 }
 
 #[test]
-fn data_directories_and_a_backup_of_the_release_open_whole() {
+fn data_directories_and_backup_of_0_1_open_without_loss() {
     let data = tempfile::tempdir().unwrap();
     extract(Release::V0_1, data.path(), &[]);
     check_all(data.path());
@@ -232,7 +232,7 @@ fn data_directories_and_a_backup_of_the_release_open_whole() {
 
 /// A migration writes to the engine, then to the ledger, and only then removes fjall's journal.
 #[test]
-fn a_migration_that_stopped_between_its_steps_is_completed() {
+fn storage_migration_interrupted_between_steps_is_completed() {
     for has_reached_the_ledger in [false, true] {
         let data = tempfile::tempdir().unwrap();
         extract(Release::V0_1, data.path(), &[]);
@@ -256,7 +256,7 @@ fn a_migration_that_stopped_between_its_steps_is_completed() {
 
 #[test]
 #[ignore = "long: many starts"]
-fn a_migration_that_is_killed_at_any_time_loses_nothing() {
+fn storage_migration_killed_at_any_time_loses_nothing() {
     for delay_ms in (0..40).map(|step| step * step / 4 + step) {
         let data = tempfile::tempdir().unwrap();
         extract(Release::V0_1, data.path(), &["./fjall", "./redb"]);
@@ -276,7 +276,7 @@ fn a_migration_that_is_killed_at_any_time_loses_nothing() {
 /// It cannot read the log, and must not serve the checkpoint without it.
 #[test]
 #[ignore = "needs the builds of the releases"]
-fn the_released_binary_refuses_a_migrated_directory_and_leaves_it_whole() {
+fn release_0_1_refuses_a_migrated_directory_and_leaves_it_intact() {
     let data = tempfile::tempdir().unwrap();
     let mut node = Process::serve(data.path(), &[]);
     node.client().run("SET cart milk");
@@ -289,7 +289,7 @@ fn the_released_binary_refuses_a_migrated_directory_and_leaves_it_whole() {
 
 #[test]
 #[ignore = "needs the builds of the releases"]
-fn data_that_the_released_binary_writes_now_opens_whole() {
+fn data_freshly_written_by_0_1_opens_without_loss() {
     let data = tempfile::tempdir().unwrap();
     write_all(&released(), data.path());
     keep_data(data.path());

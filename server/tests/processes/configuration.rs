@@ -17,7 +17,7 @@ fn line<'t>(shown: &'t str, name: &str) -> &'t str {
 }
 
 #[test]
-fn a_flag_counts_before_the_environment_and_that_before_the_file_and_that_before_the_default() {
+fn settings_take_precedence_in_the_order_flag_environment_file_default() {
     let directory = tempfile::tempdir().unwrap();
     let path = file(
         &directory,
@@ -53,7 +53,7 @@ fn a_flag_counts_before_the_environment_and_that_before_the_file_and_that_before
 }
 
 #[test]
-fn what_is_no_setting_is_refused_with_where_it_stands() {
+fn invalid_setting_is_refused_with_its_file_line_or_variable() {
     let directory = tempfile::tempdir().unwrap();
     for (text, expected) in [
         ("\n\ndurabilty = 1\n", "line 3: there is no setting durabilty: perhaps durability"),
@@ -92,7 +92,7 @@ fn what_is_no_setting_is_refused_with_where_it_stands() {
 }
 
 #[test]
-fn what_belongs_together_may_be_said_in_different_places() {
+fn related_tls_settings_may_come_from_different_sources() {
     let directory = tempfile::tempdir().unwrap();
     let path = file(&directory, "tls-cert = \"cert.pem\"\ntls-key = \"key.pem\"\npeer-tls-any-client = false\n");
     let with = ["serve", "--print-config", "--tls-listen", "127.0.0.1:1", "--config", path.to_str().unwrap()];
@@ -110,7 +110,7 @@ fn what_belongs_together_may_be_said_in_different_places() {
 }
 
 #[test]
-fn a_node_runs_by_its_file_shows_what_is_in_force_and_never_the_password() {
+fn config_file_applies_and_config_get_never_shows_the_password() {
     let directory = tempfile::tempdir().unwrap();
     let path = file(&directory, "requirepass = \"open sesame\"\nwrite-quorum = 1\nname = \"n1\"\nin-memory = true\n");
     let path = path.to_str().unwrap();
@@ -130,7 +130,7 @@ fn a_node_runs_by_its_file_shows_what_is_in_force_and_never_the_password() {
 }
 
 #[test]
-fn the_log_is_lines_for_people_or_objects_for_machines_as_much_as_was_asked_for() {
+fn log_format_and_log_level_flags_control_the_log() {
     let directory = tempfile::tempdir().unwrap();
     let serve = |more: &[&str]| Process::serve(directory.path(), &[&["--in-memory", "--name", "n1"], more].concat());
     let node = serve(&["--log-format", "json"]);
@@ -156,7 +156,7 @@ fn the_log_is_lines_for_people_or_objects_for_machines_as_much_as_was_asked_for(
 }
 
 #[test]
-fn the_demo_takes_no_settings_of_the_environment() {
+fn demo_ignores_dotted_environment_variables() {
     let directory = tempfile::tempdir().unwrap();
     let port = crate::support::three_free_ports();
     let (data, port_text) = (directory.path().join("demo"), port.to_string());

@@ -136,7 +136,7 @@ fn heard(subscriber: &mut Speaker, marker: &str) -> Vec<Value> {
 /// compared.
 #[test]
 #[ignore = "needs redis-server"]
-fn keyspace_notifications_are_those_of_redis() {
+fn keyspace_notifications_match_redis() {
     let (dotted, _data, redis) = both();
     for protocol in [2, 3] {
         let mut sides = [&dotted.address, &redis.address].map(|address| {
@@ -216,7 +216,7 @@ fn a_monitor_sees_what_redis_shows_it() {
 
 #[test]
 #[ignore = "needs redis-server"]
-fn random_commands_on_large_keys_have_the_same_replies() {
+fn random_commands_on_large_keys_match_redis() {
     let (dotted, _data, redis) = both();
     for seed in 0..random::LARGE_SEEDS {
         let protocol = 2 + (seed % 2) as u8;
@@ -270,7 +270,7 @@ const NEWER: &str = "HSET K F F F F; HINCRBY K F 1; HINCRBYFLOAT K F 0.5; HDEL K
 
 #[test]
 #[ignore = "needs valkey-server"]
-fn random_newer_commands_have_the_replies_of_valkey() {
+fn random_newer_commands_match_valkey() {
     let (dotted, valkey) = (crate::support::in_memory(&["--workers", "3"]), Redis::start_program("valkey-server"));
     let (mut ours, mut theirs) = (Speaker::new(&dotted.address, 2), Speaker::new(&valkey.address, 2));
     let (mut rng, mut said) = (fastrand::Rng::with_seed(0), Vec::new());

@@ -80,7 +80,7 @@ fn cells(client: &mut Client, key: &str) -> Vec<Vec<Vec<u8>>> {
 }
 
 #[test]
-fn random_commands_with_conflicts_come_back_from_a_backup_and_an_import() {
+fn backup_and_import_preserve_random_data_with_siblings() {
     let (data, mut rng) = (tempfile::tempdir().unwrap(), fastrand::Rng::with_seed(36));
     let nodes = three_nodes(data.path());
     let [mut a, mut b, _] = nodes.each_ref().map(Process::client);
@@ -137,7 +137,7 @@ fn random_commands_with_conflicts_come_back_from_a_backup_and_an_import() {
 }
 
 #[test]
-fn a_cell_that_no_export_gives_is_refused() {
+fn dot_import_refuses_malformed_cells() {
     let node = in_memory(&[]);
     let mut client = node.client();
     for cell in ["json n v", "string name v", "set m v", "hash f", "zset m nan", "stream 1-1 v", "groups x v"] {
@@ -148,7 +148,7 @@ fn a_cell_that_no_export_gives_is_refused() {
 }
 
 #[test]
-fn data_directories_and_backups_are_private() {
+fn data_directories_and_backups_are_readable_only_by_their_owner() {
     let data = tempfile::tempdir().unwrap();
     let mode = |path: &std::path::Path| path.metadata().unwrap().permissions().mode() & 0o777;
     let [nested, empty, file] = ["new/data", "empty", "backup"].map(|name| data.path().join(name));
@@ -161,7 +161,7 @@ fn data_directories_and_backups_are_private() {
 
 #[test]
 #[ignore = "needs valkey-server 9"]
-fn an_import_converts_what_it_can_and_names_every_loss() {
+fn import_from_valkey_converts_all_types_and_reports_every_loss() {
     let data = tempfile::tempdir().unwrap();
     let (source, node) = (Redis::start("valkey-server", data.path()), in_memory(&[]));
     let (mut from, mut to) = (source.client(), node.client());
@@ -233,7 +233,7 @@ fn an_import_converts_what_it_can_and_names_every_loss() {
 }
 
 #[test]
-fn an_import_names_every_refused_key_and_leaves_an_existing_empty_stream() {
+fn import_reports_every_refused_key_and_does_not_overwrite_an_empty_stream() {
     let (source, target) = (in_memory(&[]), in_memory(&["--max-value-bytes", "65536"]));
     let (mut from, mut to) = (source.client(), target.client());
     for key in ["long1", "long2"] {

@@ -42,7 +42,7 @@ fn aside(data: &Path) -> Vec<PathBuf> {
 
 #[test]
 #[ignore = "long: restarts nodes or waits for timeouts"]
-fn a_damaged_node_of_a_cluster_sets_its_records_aside_and_is_filled_again_by_the_others() {
+fn damaged_cluster_node_quarantines_its_records_and_bootstraps_from_peers() {
     let folder = tempfile::tempdir().unwrap();
     let [a, _b, mut c] = three_nodes(folder.path());
     let data = folder.path().join("c");
@@ -98,7 +98,7 @@ fn a_damaged_node_of_a_cluster_sets_its_records_aside_and_is_filled_again_by_the
 /// If each of three damaged nodes set its records aside and trusted the others, the cluster would come back empty.
 #[test]
 #[ignore = "long: restarts nodes or waits for timeouts"]
-fn nodes_that_are_all_damaged_at_once_do_not_begin_with_nothing() {
+fn cluster_with_every_node_damaged_refuses_requests_instead_of_starting_empty() {
     let folder = tempfile::tempdir().unwrap();
     // They find each other again where they were.
     let port = crate::support::three_free_ports();
@@ -158,7 +158,7 @@ fn records_file_in(aside: &Path) -> PathBuf {
 /// A single node has nobody: whatever the damage hits, it starts with the rest, says what is lost, and works.
 #[test]
 #[ignore = "long: restarts nodes or waits for timeouts"]
-fn a_damaged_single_node_keeps_what_can_be_read_and_names_what_cannot() {
+fn damaged_single_node_keeps_readable_records_and_logs_the_losses() {
     for engine in ["fjall", "redb"] {
         for round in 0..6 {
             let data = tempfile::tempdir().unwrap();
@@ -212,7 +212,7 @@ fn a_damaged_single_node_keeps_what_can_be_read_and_names_what_cannot() {
 
 /// One flipped bit in the actor table must not cost all keys of the partition.
 #[test]
-fn a_single_node_need_not_know_what_its_writers_were_called() {
+fn single_node_keeps_its_keys_when_the_actor_table_is_lost() {
     let data = tempfile::tempdir().unwrap();
     for run in 0..3 {
         let mut node = Process::serve(data.path(), &["--one-slot"]);
@@ -243,7 +243,7 @@ fn a_single_node_need_not_know_what_its_writers_were_called() {
 
 /// Each of two nodes holds half of the partitions, and nobody else does.
 #[test]
-fn what_nobody_else_holds_is_mended_and_not_given_up() {
+fn damaged_sole_replica_is_salvaged_instead_of_discarded() {
     let folder = tempfile::tempdir().unwrap();
     let [one, other] = ["one", "other"].map(|name| folder.path().join(name));
     let first = Process::serve(&one, &["--name", "one", "--replicas", "1"]);
@@ -291,7 +291,7 @@ fn damage_table(data: &Path) {
 }
 
 #[test]
-fn what_a_running_node_finds_damaged_is_read_from_the_others_and_mended_when_it_is_restarted() {
+fn damage_found_at_runtime_is_read_from_peers_and_repaired_at_restart() {
     let folder = tempfile::tempdir().unwrap();
     let [a, _b, mut c] = three_nodes(folder.path());
     let data = folder.path().join("c");
@@ -329,7 +329,7 @@ fn what_a_running_node_finds_damaged_is_read_from_the_others_and_mended_when_it_
 
 /// A scrub must read the files, not only what the engines hold in memory.
 #[test]
-fn a_scrub_finds_damage_to_what_a_running_node_has_in_memory() {
+fn scrub_finds_file_damage_while_the_data_is_cached() {
     for engine in ["fjall", "redb"] {
         let folder = tempfile::tempdir().unwrap();
         let node = Process::serve(folder.path(), &["--engine", engine]);
@@ -346,7 +346,7 @@ fn a_scrub_finds_damage_to_what_a_running_node_has_in_memory() {
 
 /// If the write-ahead log ends inside its last value, the node must name the lost key.
 #[test]
-fn a_key_whose_value_is_cut_off_is_named() {
+fn key_lost_to_a_truncated_wal_is_named_in_the_log() {
     let folder = tempfile::tempdir().unwrap();
     let mut node = Process::serve(folder.path(), &[]);
     assert_eq!(node.client().run("SET cart milk-and-bread"), "OK");

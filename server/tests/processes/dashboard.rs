@@ -92,7 +92,7 @@ fn the_dashboard_shows_every_metric_of_a_running_node_and_no_other() {
 }
 
 #[test]
-fn times_are_counted_by_family_and_for_the_disk() {
+fn latency_histograms_cover_command_families_and_disk_syncs() {
     let data = tempfile::tempdir().unwrap();
     let node = Process::serve(data.path(), &["--http", "127.0.0.1:0"]);
     let mut client = node.client();
@@ -120,7 +120,7 @@ fn times_are_counted_by_family_and_for_the_disk() {
 }
 
 #[test]
-fn the_keys_that_nodes_coordinate_add_up_to_those_of_the_cluster() {
+fn coordinated_keys_metric_sums_to_the_clusters_key_count() {
     let (data, http) = (tempfile::tempdir().unwrap(), ["--http", "127.0.0.1:0"]);
     let a = Process::serve(&data.path().join("a"), &http);
     let b = Process::serve(&data.path().join("b"), &[&http[..], &["--join", &a.peer_address()]].concat());

@@ -7,7 +7,7 @@ use crate::support::Process;
 
 /// Under overload, commands must be refused early instead of executed and answered too late.
 #[test]
-fn a_command_that_has_waited_for_its_time_is_not_begun() {
+fn command_queued_past_its_timeout_gets_busy_and_does_not_run() {
     let data = tempfile::tempdir().unwrap();
     let node = Process::serve(data.path(), &[]);
     let (mut hasty, mut patient) = (node.client(), node.client());
@@ -46,7 +46,7 @@ fn a_transaction_whose_watch_was_refused_is_discarded() {
 
 /// Time spent behind a `BLPOP` in the same packet does not count against a command's timeout.
 #[test]
-fn the_time_of_what_stands_behind_a_command_that_waits_begins_when_that_is_over() {
+fn timeout_of_a_command_behind_blpop_starts_when_blpop_returns() {
     let data = tempfile::tempdir().unwrap();
     let node = Process::serve(data.path(), &[]);
     let mut client = node.client();

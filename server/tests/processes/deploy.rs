@@ -29,7 +29,7 @@ fn every_variable_is_a_setting(environment: &[(&str, &str)]) {
 }
 
 #[test]
-fn the_unit_starts_a_node_and_systemd_takes_it() {
+fn systemd_unit_has_valid_settings_and_passes_systemd_analyze() {
     let unit = read("dotted.service");
     every_variable_is_a_setting(&variables(&unit, "Environment="));
     let directory = tempfile::tempdir().unwrap();
@@ -50,7 +50,7 @@ fn the_unit_starts_a_node_and_systemd_takes_it() {
 
 /// Errors came as ordinary lines: `journalctl -p err` did not find them.
 #[test]
-fn where_the_journal_listens_each_line_says_how_grave_it_is() {
+fn log_lines_carry_a_priority_prefix_under_journald() {
     let data = tempfile::tempdir().unwrap();
     let path = data.path().join("log");
     let log = File::create(&path).unwrap();
@@ -77,7 +77,7 @@ fn where_the_journal_listens_each_line_says_how_grave_it_is() {
 }
 
 #[test]
-fn the_container_runs_what_there_is_as_nobody_special() {
+fn containerfile_has_valid_settings_a_non_root_user_and_a_working_health_check() {
     let text = read("Containerfile");
     every_variable_is_a_setting(&variables(&text, "ENV "));
     assert!(text.contains("\nUSER dotted\n") && text.contains("\nVOLUME /data\n"));

@@ -55,7 +55,7 @@ fn cluster<const N: usize>(data: &Path, names: [&str; N], more: &[&str]) -> [Pro
 }
 
 #[test]
-fn devices_that_created_a_key_offline_merge_with_redis_and_fail_over() {
+fn offline_device_edits_merge_with_json_commands_and_survive_node_failover() {
     let data = tempfile::tempdir().unwrap();
     let [mut a, mut b, c] = cluster(data.path(), ["a", "b", "c"], &[]);
     let (ann, hers) = open(&data.path().join("ann"), Options::new([&a, &b, &c].map(url)).offline(), "list");
@@ -109,7 +109,7 @@ fn changes_and_presence_reach_devices_at_nodes_that_do_not_own_the_key() {
 }
 
 #[test]
-fn a_device_that_returns_to_a_deleted_document_is_told_so_and_a_backup_revives_it() {
+fn device_learns_that_its_document_was_deleted_and_a_restore_revives_it() {
     let (data, node) = (tempfile::tempdir().unwrap(), in_memory(&HTTP));
     let (mut redis, backup) = (node.client(), data.path().join("backup"));
     let (client, document) = open(data.path(), Options::new([url(&node)]), "k");
@@ -149,7 +149,7 @@ fn a_document_whose_first_edit_was_refused_can_be_set_with_nx() {
 }
 
 #[test]
-fn an_edit_over_the_limit_is_kept_until_another_makes_room() {
+fn oversized_edit_stays_pending_until_another_edit_makes_room() {
     let (data, node) =
         (tempfile::tempdir().unwrap(), in_memory(&[&HTTP[..], &["--max-document-bytes", "10kb"]].concat()));
     let (_client, document) = open(data.path(), Options::new([url(&node)]), "k");
@@ -184,7 +184,7 @@ pub(crate) fn refusal(mut socket: WebSocket<TcpStream>) -> String {
 }
 
 #[test]
-fn without_keys_only_local_pages_of_a_node_without_a_password_may_sync() {
+fn without_sync_keys_only_allowed_origins_sync_and_only_without_a_password() {
     let node = in_memory(&HTTP);
     let at = url(&node);
     for (origin, is_allowed) in
@@ -208,7 +208,7 @@ fn without_keys_only_local_pages_of_a_node_without_a_password_may_sync() {
 }
 
 #[test]
-fn bad_messages_get_errors_and_limits_hold() {
+fn invalid_sync_messages_get_errors_and_size_and_rate_limits_hold() {
     let node = in_memory(&[&HTTP[..], &["--max-document-bytes", "1kb", "--sync-rate", "100000"]].concat());
     let mut socket = connect(&url(&node), None, None).unwrap();
     let mut problem = |messages: &[&[u8]]| {

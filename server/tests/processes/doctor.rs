@@ -8,7 +8,7 @@ fn lines<'t>(shown: &'t str, verdict: &str) -> Vec<&'t str> {
 }
 
 #[test]
-fn a_healthy_cluster_is_found_well_with_what_is_for_demonstrations_only() {
+fn healthy_cluster_passes_with_a_warning_about_fault_injection() {
     let data = tempfile::tempdir().unwrap();
     let [a, _b, _c] = three_nodes(data.path());
     a.client().until("INFO Dotted", |info| {
@@ -41,7 +41,7 @@ fn a_healthy_cluster_is_found_well_with_what_is_for_demonstrations_only() {
 }
 
 #[test]
-fn a_member_that_is_gone_fails_with_what_to_do() {
+fn dead_member_fails_the_check_with_advice() {
     let data = tempfile::tempdir().unwrap();
     let [a, _b, mut c] = three_nodes(data.path());
     c.kill();
@@ -64,7 +64,7 @@ fn a_member_that_is_gone_fails_with_what_to_do() {
 }
 
 #[test]
-fn what_endangers_data_or_lets_strangers_in_is_said() {
+fn unsafe_durability_and_access_settings_are_reported() {
     let data = tempfile::tempdir().unwrap();
     let open = Process::serve(data.path(), &["--in-memory", "--unprotected", "--listen", "0.0.0.0:0"]);
     let address = open.address.replace("0.0.0.0", "127.0.0.1");
@@ -108,7 +108,7 @@ fn what_endangers_data_or_lets_strangers_in_is_said() {
 }
 
 #[test]
-fn two_layouts_at_once_and_members_that_do_not_hear_each_other_are_found() {
+fn netsplit_and_concurrent_layouts_are_reported() {
     let data = tempfile::tempdir().unwrap();
     let [a, b, _c] = three_nodes(data.path());
     let (mut at_a, mut at_b) = (a.client(), b.client());

@@ -14,7 +14,7 @@ fn check(client: &mut Client, script: &str) {
 }
 
 #[test]
-fn commands_reply_as_those_of_redis_json() {
+fn json_commands_reply_like_redis_json() {
     let node = in_memory(&["--max-document-bytes", "20kb"]);
     let script = r#"
         JSON.SET d $.a 1 => ERR new objects must be created at the root
@@ -129,7 +129,7 @@ fn many_edits_keep_a_document_small_and_survive_a_restart_and_a_backup() {
 }
 
 #[test]
-fn documents_notify_and_expire() {
+fn documents_emit_keyspace_notifications_and_expire() {
     let node = in_memory(&["--notify-keyspace-events", "Kdgx"]);
     let (mut client, mut listener) = (node.client(), node.client());
     listener.run("SUBSCRIBE __keyspace@0__:d");

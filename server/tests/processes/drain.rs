@@ -13,7 +13,7 @@ fn begin(client: &mut crate::support::Client, command: &[&str]) {
 }
 
 #[test]
-fn what_is_under_way_is_answered_and_nobody_new_comes_in() {
+fn shutdown_finishes_commands_in_flight_and_refuses_new_connections() {
     let data = tempfile::tempdir().unwrap();
     let [mut a, b, _c] = three_nodes(data.path());
     let mut client = a.client();
@@ -40,7 +40,7 @@ fn what_is_under_way_is_answered_and_nobody_new_comes_in() {
 }
 
 #[test]
-fn a_client_that_waits_for_somebody_else_holds_nothing_up() {
+fn blocked_clients_and_subscribers_do_not_delay_shutdown() {
     let data = tempfile::tempdir().unwrap();
     let mut node = Process::serve(data.path(), &["--drain-ms", "600000", "--http", "127.0.0.1:0"]);
     let (mut blocked, mut following) = (node.client(), node.client());
@@ -58,7 +58,7 @@ fn a_client_that_waits_for_somebody_else_holds_nothing_up() {
 }
 
 #[test]
-fn nobody_is_waited_for_beyond_the_limit_or_a_second_signal() {
+fn drain_stops_at_drain_ms_or_a_second_signal() {
     let data = tempfile::tempdir().unwrap();
     for (drain_ms, signals) in [("100", 1), ("600000", 2)] {
         let flags = ["--drain-ms", drain_ms, "--name", "a"];
@@ -89,7 +89,7 @@ fn nobody_is_waited_for_beyond_the_limit_or_a_second_signal() {
 }
 
 #[test]
-fn the_others_hear_of_it_before_they_would_miss_it() {
+fn peers_stop_routing_to_a_node_that_shuts_down() {
     let data = tempfile::tempdir().unwrap();
     let [a, b, mut c] = three_nodes(data.path());
     let mut at_a = a.client();
@@ -108,7 +108,7 @@ fn the_others_hear_of_it_before_they_would_miss_it() {
 }
 
 #[test]
-fn systemd_is_told_when_the_node_takes_connections_and_when_it_ends() {
+fn systemd_is_notified_of_ready_and_stopping() {
     let data = tempfile::tempdir().unwrap();
     let path = data.path().join("notify");
     let socket = UnixDatagram::bind(&path).unwrap();
@@ -131,7 +131,7 @@ fn systemd_is_told_when_the_node_takes_connections_and_when_it_ends() {
 /// staged.
 #[test]
 #[ignore = "long: restarts nodes or waits for timeouts"]
-fn what_was_answered_is_there_after_an_end_under_load() {
+fn acknowledged_writes_survive_a_shutdown_under_load() {
     let data = tempfile::tempdir().unwrap();
     let mut node = Process::serve(data.path(), &["--durability", "interval"]);
     let value = vec![b'x'; 4_096];

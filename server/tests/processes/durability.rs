@@ -12,7 +12,7 @@ fn dot_of(client: &mut crate::support::Client, key: &str) -> String {
 
 #[test]
 #[ignore = "long: restarts nodes or waits for timeouts"]
-fn every_acknowledged_write_survives_kill_9_and_every_life_has_dots_of_its_own() {
+fn acknowledged_writes_survive_kill_9_and_no_incarnation_reuses_a_dot() {
     for (engine, durability) in
         [("fjall", "always"), ("fjall", "interval"), ("fjall", "none"), ("redb", "always"), ("redb", "interval")]
     {
@@ -45,7 +45,7 @@ fn every_acknowledged_write_survives_kill_9_and_every_life_has_dots_of_its_own()
 }
 
 #[test]
-fn writes_acknowledged_while_the_node_is_killed_are_there_afterwards() {
+fn acknowledged_writes_survive_a_kill_under_load() {
     let data = tempfile::tempdir().unwrap();
     let mut node = Process::serve(data.path(), &[]);
     let address = node.address.clone();
@@ -84,7 +84,7 @@ fn a_second_process_on_the_same_directory_is_refused() {
 }
 
 #[test]
-fn a_damaged_directory_can_be_refused_with_a_reason_and_left_as_it_is() {
+fn when_damaged_refuse_fails_the_start_and_leaves_the_files_unchanged() {
     let data = tempfile::tempdir().unwrap();
     let mut node = Process::serve(data.path(), &[]);
     let mut client = node.client();
@@ -107,7 +107,7 @@ fn a_damaged_directory_can_be_refused_with_a_reason_and_left_as_it_is() {
 }
 
 #[test]
-fn a_directory_stays_with_its_engine() {
+fn data_directory_of_another_engine_is_refused() {
     for (made_by, other) in [("fjall", "redb"), ("redb", "fjall")] {
         let data = tempfile::tempdir().unwrap();
         let mut node = Process::serve(data.path(), &["--engine", made_by]);
@@ -121,7 +121,7 @@ fn a_directory_stays_with_its_engine() {
 }
 
 #[test]
-fn a_directory_that_has_lost_its_records_does_not_begin_again_as_if_it_had_never_held_any() {
+fn start_is_refused_when_the_records_directory_is_missing() {
     let data = tempfile::tempdir().unwrap();
     let mut node = Process::serve(data.path(), &[]);
     assert_eq!(node.client().run("SET k v"), "OK");
@@ -132,7 +132,7 @@ fn a_directory_that_has_lost_its_records_does_not_begin_again_as_if_it_had_never
 }
 
 #[test]
-fn a_node_whose_name_and_records_are_lost_does_not_begin_under_another_name() {
+fn damaged_node_file_is_recovered_from_the_records_or_the_start_is_refused() {
     let data = tempfile::tempdir().unwrap();
     let mut node = Process::serve(data.path(), &[]);
     let id = node.client().info("node_id");
@@ -180,7 +180,7 @@ fn a_node_with_large_values_reads_little_at_its_start() {
 }
 
 #[test]
-fn a_flush_that_is_killed_removes_all_keys_or_none() {
+fn flush_interrupted_by_a_kill_removes_all_keys_or_none() {
     let fill = "for n = 1, 4000 do redis.call('set', ARGV[1] .. n, n) end";
     for (command, delay_ms) in [("FLUSHALL", 3), ("FLUSHDB", 15), ("FLUSHALL", 50)] {
         let data = tempfile::tempdir().unwrap();

@@ -13,7 +13,7 @@ fn number(client: &mut Client, name: &str) -> u64 {
 }
 
 #[test]
-fn without_eviction_only_commands_that_add_data_are_refused() {
+fn noeviction_refuses_only_commands_that_add_data() {
     for (flag, name) in [("--maxmemory", "'maxmemory'"), ("--maxdisk", "'maxdisk'")] {
         let node = in_memory(&[flag, "3mb"]);
         let mut client = node.client();
@@ -24,7 +24,7 @@ fn without_eviction_only_commands_that_add_data_are_refused() {
 }
 
 #[test]
-fn keys_in_use_stay_and_the_limit_holds() {
+fn lru_and_lfu_keep_hot_keys_and_stay_within_maxmemory() {
     for policy in ["allkeys-lru", "allkeys-lfu"] {
         let node = in_memory(&["--maxmemory", "5mb", "--maxmemory-policy", policy]);
         let mut client = node.client();
@@ -39,7 +39,7 @@ fn keys_in_use_stay_and_the_limit_holds() {
 }
 
 #[test]
-fn a_volatile_policy_leaves_keys_without_a_ttl() {
+fn volatile_ttl_never_evicts_keys_without_a_ttl() {
     let node = in_memory(&["--maxmemory", "3mb", "--maxmemory-policy", "volatile-ttl"]);
     let mut client = node.client();
     assert_eq!(fill(&mut client, "kept", 100, "").or(fill(&mut client, "cached", 300, " EX 999")), None);

@@ -42,7 +42,7 @@ fn a_dead_node_does_not_stop_expiry() {
 }
 
 #[test]
-fn a_sibling_that_is_picked_keeps_its_own_ttl() {
+fn sibling_picked_by_dot_resolve_keeps_its_own_ttl() {
     let node = crate::support::in_memory(&[]);
     let mut client = node.client();
     for (how, expected) in [("PICK 1", "4102444800"), ("PICK 2", "-1"), ("BITOR", "-1")] {
@@ -54,7 +54,7 @@ fn a_sibling_that_is_picked_keeps_its_own_ttl() {
 }
 
 #[test]
-fn an_expired_field_is_gone_everywhere_but_a_concurrent_value_stays() {
+fn expired_hash_field_is_removed_everywhere_but_a_concurrent_write_survives() {
     let data = tempfile::tempdir().expect("a directory");
     let nodes = crate::support::three_nodes(data.path());
     let [mut a, mut b, mut c] = nodes.each_ref().map(|node| node.client());

@@ -106,13 +106,13 @@ fn fill(way: Way, engine: &str) {
 
 #[test]
 #[ignore = "needs the right to mount a tmpfs"]
-fn a_full_file_system_ends_the_node_before_it_promises_more() {
+fn full_file_system_stops_the_node_and_loses_no_acknowledged_write() {
     fill(Way::FileSystem, "fjall");
     fill(Way::FileSystem, "redb");
 }
 
 #[test]
-fn a_file_that_may_not_grow_ends_the_node_before_it_promises_more() {
+fn file_size_limit_stops_the_node_and_loses_no_acknowledged_write() {
     fill(Way::FileSize, "fjall");
     fill(Way::FileSize, "redb");
 }

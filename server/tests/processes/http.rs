@@ -77,7 +77,7 @@ fn alone(more: &[&str]) -> (Process, Http, tempfile::TempDir) {
 }
 
 #[test]
-fn a_value_is_written_read_and_removed() {
+fn kv_route_writes_reads_and_deletes_a_value() {
     let (node, http, _data) = alone(&[]);
     assert_eq!(http.ask("POST", "/kv/user1", &[], br#"{"name": "Jack"}"#).status, 204);
     let read = http.get("/kv/user1");
@@ -111,7 +111,7 @@ fn receipt(answer: &Answer) -> [Option<&str>; 3] {
 }
 
 #[test]
-fn who_took_part_is_told_if_it_is_asked_for() {
+fn receipt_headers_are_sent_only_on_request() {
     let (_node, http, _data) = alone(&["--name", "a"]);
     let written = http.ask("PUT", "/kv/cart?receipt=true", &[], b"milk");
     // Without a directory nothing is on disk.
@@ -128,7 +128,7 @@ fn who_took_part_is_told_if_it_is_asked_for() {
 }
 
 #[test]
-fn siblings_are_all_shown_and_replaced_by_who_has_seen_them() {
+fn siblings_return_300_and_are_replaced_by_a_write_with_their_context() {
     let (node, http, _data) = alone(&[]);
     for value in ["milk", "bread"] {
         let written = http.ask("PUT", "/kv/cart", &[("X-Dotted-Context", "-")], value.as_bytes());
@@ -166,7 +166,7 @@ fn siblings_are_all_shown_and_replaced_by_who_has_seen_them() {
 }
 
 #[test]
-fn types_are_json_and_change_at_once() {
+fn types_and_command_routes_read_and_write_as_json() {
     let (node, http, _data) = alone(&[]);
     let change = |key: &str, body: Value| {
         let answer = http.post(&format!("/types/{key}"), &body);
@@ -216,7 +216,7 @@ fn types_are_json_and_change_at_once() {
 }
 
 #[test]
-fn what_is_no_request_or_not_allowed_is_refused_with_a_reason() {
+fn malformed_oversized_and_cross_origin_requests_are_refused() {
     let (_node, http, _data) = alone(&[]);
     assert_eq!(http.get("/nothing").status, 404);
     assert_eq!(http.ask("PATCH", "/kv/k", &[], b"").status, 405);
@@ -248,7 +248,7 @@ fn what_is_no_request_or_not_allowed_is_refused_with_a_reason() {
 }
 
 #[test]
-fn a_password_is_asked_for_here_too() {
+fn requirepass_demands_basic_auth_except_for_health() {
     let (_node, http, _data) = alone(&["--requirepass", "sesame"]);
     let refused = http.get("/kv");
     assert_eq!((refused.status, refused.header("www-authenticate")), (401, Some("Basic realm=\"dotted\"")));
@@ -264,7 +264,7 @@ fn a_password_is_asked_for_here_too() {
 }
 
 #[test]
-fn the_node_says_how_it_is() {
+fn ready_metrics_status_and_static_pages_are_served() {
     let (_node, http, _data) = alone(&[]);
     http.ask("PUT", "/kv/k", &[], b"v");
     assert_eq!(http.get("/ready").json()["ready"], json!(true));
@@ -285,7 +285,7 @@ fn the_node_says_how_it_is() {
 
 /// As many connections as there were to be had, each with half a head, kept the health check waiting for ten seconds.
 #[test]
-fn who_asks_how_the_node_is_waits_for_nobody() {
+fn health_check_is_not_delayed_by_stalled_connections() {
     const REQUESTS: usize = 256;
     let (_node, http, _data) = alone(&[]);
     let begin = |head: &str| {
@@ -301,7 +301,7 @@ fn who_asks_how_the_node_is_waits_for_nobody() {
 }
 
 #[test]
-fn who_follows_merges_takes_the_place_of_nobody_else() {
+fn merge_streams_have_their_own_limit_and_do_not_block_other_requests() {
     const FOLLOWERS: usize = 256;
     let (_node, http, _data) = alone(&[]);
     let follow = || {
@@ -323,7 +323,7 @@ fn who_follows_merges_takes_the_place_of_nobody_else() {
 
 /// Three nodes: one is cut off, both sides are written, and whoever follows the merges sees them.
 #[test]
-fn merges_are_followed_and_a_node_without_a_majority_is_ready_unless_its_quorums_need_one() {
+fn netsplit_readiness_depends_on_quorum_settings_and_merges_are_streamed() {
     let data = tempfile::tempdir().unwrap();
     let serve = |name: &str, more: &[&str]| {
         let flags = [&["--name", name, "--http", "127.0.0.1:0"], more].concat();
@@ -375,7 +375,7 @@ fn merges_are_followed_and_a_node_without_a_majority_is_ready_unless_its_quorums
 /// A node answered by HTTP as soon as it ran, by its own copy alone, where clients of Redis waited until it had met the
 /// others: one that had been down told what had been replaced since.
 #[test]
-fn who_has_just_started_answers_when_it_has_met_the_others() {
+fn restarted_node_serves_http_reads_only_after_contacting_its_peers() {
     let (data, http) = (tempfile::tempdir().unwrap(), format!("127.0.0.1:{}", crate::support::three_free_ports()));
     let a = Process::serve(&data.path().join("a"), &[]);
     let start = |join: &str| {
@@ -394,7 +394,7 @@ fn who_has_just_started_answers_when_it_has_met_the_others() {
 /// Who watches over processes took a node for dead that waited for its cluster, and ended it.
 #[test]
 #[ignore = "long: restarts nodes or waits for timeouts"]
-fn who_waits_for_the_others_says_that_it_is_there() {
+fn node_waiting_to_join_is_healthy_but_not_ready() {
     let [free, http] = [(); 2].map(|()| format!("127.0.0.1:{}", crate::support::three_free_ports()));
     let flags = ["--in-memory", "--http", &http, "--join", &free];
     std::thread::scope(|threads| {
@@ -411,7 +411,7 @@ fn who_waits_for_the_others_says_that_it_is_there() {
 }
 
 #[test]
-fn no_response_may_be_reused_without_asking() {
+fn cache_control_forbids_reuse_without_revalidation() {
     let (node, http, _data) = alone(&[]);
     node.client().run("DOT.SET cart - milk");
     node.client().run("DOT.SET cart - bread");
@@ -470,7 +470,7 @@ fn a_header_that_a_route_does_not_honour_is_refused() {
 }
 
 #[test]
-fn a_node_name_stays_a_label_value_in_the_metrics() {
+fn node_name_is_escaped_in_metric_labels() {
     let (node, http, data) = alone(&["--name", "a"]);
     let _other = Process::serve(data.path(), &["--in-memory", "--name", "b\"} 1 \\", "--join", &node.peer_address()]);
     node.client().until("PING", |_| http.get("/metrics").text().contains(r#"peer="b\"} 1 \\""#));

@@ -23,7 +23,7 @@ fn all_answer(info: &str, nodes: usize) -> bool {
 }
 
 #[test]
-fn a_joining_node_is_filled_with_what_was_there_and_every_node_serves_every_key() {
+fn joining_node_bootstraps_existing_data_and_every_node_serves_every_key() {
     let dirs: Vec<_> = (0..4).map(|_| tempfile::tempdir().unwrap()).collect();
     let first = Process::serve(dirs[0].path(), &["--name", "n0"]);
     let mut client = first.client();
@@ -67,7 +67,7 @@ fn a_joining_node_is_filled_with_what_was_there_and_every_node_serves_every_key(
 /// The second was asked to join the third, and found it first: the two began a cluster of their own, each taking the other
 /// for somebody who belongs to one, and the first stayed alone.
 #[test]
-fn who_has_not_joined_anybody_yet_is_nobody_to_join() {
+fn nodes_still_waiting_to_join_do_not_form_a_cluster_of_their_own() {
     let (data, port) = (tempfile::tempdir().unwrap(), crate::support::three_free_ports());
     let peer = |at: u16| format!("127.0.0.1:{}", port + 10_000 + at);
     let start = |at: u16, more: &[&str]| {
@@ -93,7 +93,7 @@ fn who_has_not_joined_anybody_yet_is_nobody_to_join() {
 /// own address by then did not start.
 #[test]
 #[ignore = "long: restarts nodes or waits for timeouts"]
-fn nodes_that_have_exchanged_their_addresses_at_a_restart_are_one_cluster_still() {
+fn nodes_that_swap_addresses_at_a_restart_stay_one_cluster() {
     for (places, joins_again) in [([1, 0].as_slice(), false), (&[1, 2, 0], true)] {
         let (data, port) = (tempfile::tempdir().unwrap(), crate::support::three_free_ports());
         let start = |node: usize, at: usize, joins: bool| {
@@ -121,7 +121,7 @@ fn nodes_that_have_exchanged_their_addresses_at_a_restart_are_one_cluster_still(
 }
 
 #[test]
-fn a_node_that_does_not_answer_is_skipped_and_found_again_with_all_it_missed() {
+fn dead_node_is_skipped_and_catches_up_after_its_restart() {
     let dirs: Vec<_> = (0..3).map(|_| tempfile::tempdir().unwrap()).collect();
     let a = Process::serve(dirs[0].path(), &["--name", "a"]);
     let b = join(dirs[1].path(), &a, "b");
@@ -162,7 +162,7 @@ fn beside_a_copy(dirs: &[tempfile::TempDir]) -> (Process, Process) {
 
 #[test]
 #[ignore = "long: restarts nodes or waits for timeouts"]
-fn a_copied_directory_is_refused_beside_its_original() {
+fn clone_of_a_running_nodes_directory_is_refused() {
     let dirs = three_directories();
     let (a, b) = beside_a_copy(&dirs);
     // Whoever comes first has the id: here the original is back before its copy tries.
@@ -176,7 +176,7 @@ fn a_copied_directory_is_refused_beside_its_original() {
 /// Both were heard from then on, each by its own connection, and what the one had on disk counted as the other's.
 #[test]
 #[ignore = "long: restarts nodes or waits for timeouts"]
-fn who_was_silent_while_its_copy_was_let_in_is_not_heard_any_more() {
+fn paused_node_exits_on_resuming_if_its_clone_has_joined() {
     let dirs = three_directories();
     let (a, mut b) = beside_a_copy(&dirs);
     a.client().until("INFO", |info| all_answer(info, 2));
@@ -193,7 +193,7 @@ fn who_was_silent_while_its_copy_was_let_in_is_not_heard_any_more() {
 /// A start with a wrong `--join` address must not lock the operator out of the node's keys.
 #[test]
 #[ignore = "long: restarts nodes or waits for timeouts"]
-fn a_node_that_finds_nobody_to_join_is_what_it_was() {
+fn failed_join_leaves_a_standalone_node_usable() {
     let data = tempfile::tempdir().unwrap();
     let alone = Process::serve(data.path(), &[]);
     assert_eq!(alone.client().run("SET mine kept"), "OK");
@@ -207,7 +207,7 @@ fn a_node_that_finds_nobody_to_join_is_what_it_was() {
 /// A removed node that its supervisor restarts must not acknowledge writes.
 #[test]
 #[ignore = "long: restarts nodes or waits for timeouts"]
-fn a_node_that_was_removed_while_it_was_dead_takes_no_client_any_more() {
+fn node_removed_while_down_exits_at_restart_without_serving_clients() {
     let dirs = three_directories();
     let a = Process::serve(dirs[0].path(), &["--name", "a"]);
     let b = join(dirs[1].path(), &a, "b");
@@ -232,7 +232,7 @@ fn a_node_that_was_removed_while_it_was_dead_takes_no_client_any_more() {
 /// stay readable.
 #[test]
 #[ignore = "long: restarts nodes or waits for timeouts"]
-fn a_node_that_was_removed_while_it_was_cut_off_ends_when_it_is_heard_and_can_be_looked_at_alone() {
+fn node_removed_during_a_netsplit_exits_on_heal_and_stays_readable_standalone() {
     let dirs = three_directories();
     let a = Process::serve(dirs[0].path(), &["--name", "a"]);
     let b = join(dirs[1].path(), &a, "b");
@@ -258,7 +258,7 @@ fn a_node_that_was_removed_while_it_was_cut_off_ends_when_it_is_heard_and_can_be
 
 /// Keys written to a standalone node must not slip into the cluster that it later joins.
 #[test]
-fn keys_of_a_lone_time_come_along_only_if_that_is_asked_for() {
+fn standalone_node_with_keys_joins_only_with_bring_keys() {
     let dirs = three_directories();
     let first = Process::serve(dirs[0].path(), &[]);
     assert_eq!(first.client().run("SADD cart milk"), "1");
@@ -274,7 +274,7 @@ fn keys_of_a_lone_time_come_along_only_if_that_is_asked_for() {
 
 /// They would be copied there, and never be found.
 #[test]
-fn a_node_with_keys_joins_no_cluster_that_looks_for_them_elsewhere() {
+fn node_with_keys_cannot_join_a_cluster_with_another_one_slot_setting() {
     for (own, theirs) in [(&["--one-slot"][..], &[][..]), (&[], &["--one-slot"])] {
         let dirs = three_directories();
         let alone = Process::serve(dirs[0].path(), own);
@@ -315,7 +315,7 @@ fn commands_pipelined_at_any_node_take_effect_in_their_order() {
 
 /// Large values travel on their own connection. A later small write or read of the key must not overtake them.
 #[test]
-fn a_long_value_is_neither_overtaken_nor_overtakes() {
+fn large_value_keeps_its_order_among_pipelined_commands() {
     let dirs: Vec<_> = (0..3).map(|_| tempfile::tempdir().unwrap()).collect();
     let a = Process::serve(dirs[0].path(), &["--name", "a"]);
     let b = join(dirs[1].path(), &a, "b");
@@ -338,7 +338,7 @@ fn a_long_value_is_neither_overtaken_nor_overtakes() {
 }
 
 #[test]
-fn a_node_that_starts_empty_at_the_address_of_a_lost_one_takes_its_place() {
+fn empty_node_at_a_dead_members_address_replaces_that_member() {
     let dirs: Vec<_> = (0..4).map(|_| tempfile::tempdir().unwrap()).collect();
     let a = Process::serve(dirs[0].path(), &["--name", "a"]);
     let b = join(dirs[1].path(), &a, "b");
@@ -366,7 +366,7 @@ fn a_node_that_starts_empty_at_the_address_of_a_lost_one_takes_its_place() {
 
 /// A node that is unreachable at its advertised address must say so, and must not be given partitions.
 #[test]
-fn a_node_that_the_others_cannot_reach_is_told_so_and_is_no_member() {
+fn join_fails_if_the_joiners_advertised_address_is_unreachable() {
     let dirs = [(); 2].map(|()| tempfile::tempdir().unwrap());
     let a = Process::serve(dirs[0].path(), &["--name", "a"]);
     let flags = ["--join", &a.peer_address(), "--peer-advertise", "127.0.0.1:9"];
@@ -378,7 +378,7 @@ fn a_node_that_the_others_cannot_reach_is_told_so_and_is_no_member() {
 /// The other way round it waited for ever as well.
 #[test]
 #[ignore = "long: restarts nodes or waits for timeouts"]
-fn a_node_that_does_not_reach_a_member_where_that_one_says_that_it_is_does_not_join() {
+fn join_fails_if_the_seeds_advertised_address_is_unreachable() {
     let dirs = [(); 2].map(|()| tempfile::tempdir().unwrap());
     let door = format!("127.0.0.1:{}", crate::support::three_free_ports());
     let a = Process::serve(dirs[0].path(), &["--peer-listen", &door, "--peer-advertise", "127.0.0.1:9"]);
@@ -404,7 +404,7 @@ fn copy(from: &Path, to: &Path) -> std::io::Result<()> {
 /// The first large frames of a bootstrap may arrive before the joining node knows their sender, whose frames it then
 /// limits as a stranger's.
 #[test]
-fn a_node_that_joins_is_filled_without_a_broken_connection() {
+fn bootstrap_with_large_values_breaks_no_peer_connection() {
     let data = tempfile::tempdir().unwrap();
     let a = Process::serve(&data.path().join("a"), &["--durability", "interval", "--name", "a"]);
     let (mut client, value) = (a.client(), vec![b'v'; 100_000]);

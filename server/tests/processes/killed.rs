@@ -49,7 +49,7 @@ fn refused_while(retry_writes: Option<u8>, happens: impl FnOnce(&mut Process)) -
 }
 
 #[test]
-fn clients_of_the_other_nodes_notice_nothing_of_one_that_is_killed() {
+fn killing_one_node_causes_no_errors_for_clients_of_the_others() {
     let refused = refused_while(None, Process::kill);
     assert!(refused.is_empty(), "{} of them, such as {:?}", refused.len(), refused.first());
 }
@@ -57,7 +57,7 @@ fn clients_of_the_other_nodes_notice_nothing_of_one_that_is_killed() {
 /// A node that had stored a write before it told of it would bring it back, beside the one that was repeated and removed.
 #[test]
 #[ignore = "long: restarts nodes or waits for timeouts"]
-fn what_was_repeated_and_removed_does_not_come_back_with_the_node_that_was_killed() {
+fn retried_then_deleted_write_does_not_return_with_its_killed_coordinator() {
     let data = tempfile::tempdir().expect("a folder");
     let [mut a, b, _c] = three_nodes(data.path());
     for round in 0..3 {
@@ -91,7 +91,7 @@ fn what_was_repeated_and_removed_does_not_come_back_with_the_node_that_was_kille
 }
 
 #[test]
-fn clients_of_the_other_nodes_notice_nothing_of_one_that_is_asked_to_end() {
+fn graceful_shutdown_causes_no_errors_for_clients_of_other_nodes() {
     let refused = refused_while(Some(0), |node| {
         node.terminate();
         assert!(node.wait().success());
@@ -102,7 +102,7 @@ fn clients_of_the_other_nodes_notice_nothing_of_one_that_is_asked_to_end() {
 /// After a stall, a node must not execute forwarded writes whose clients were told that they failed: they would replace
 /// newer ones.
 #[test]
-fn what_was_given_up_does_not_replace_what_was_written_since() {
+fn failed_write_forwarded_to_a_stalled_node_does_not_replace_a_newer_one() {
     let data = tempfile::tempdir().expect("a folder");
     let [a, b, c] = three_nodes(data.path());
     let (mut client, keys) = (a.client(), (0..120).map(|n| format!("key-{n}")).collect::<Vec<_>>());
@@ -131,7 +131,7 @@ fn what_was_given_up_does_not_replace_what_was_written_since() {
 
 /// A stand-in that has never seen a key must not treat it as absent in `GETSET`, `SETNX` or `APPEND`.
 #[test]
-fn where_no_owner_answers_nothing_is_decided_by_what_is_not_found() {
+fn stand_in_without_an_owner_answers_noquorum_instead_of_treating_keys_as_absent() {
     let data = tempfile::tempdir().unwrap();
     let serve = |name, more: &[&str]| {
         Process::serve(&data.path().join(name), &[&["--name", name, "--replicas", "1"], more].concat())

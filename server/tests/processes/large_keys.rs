@@ -89,7 +89,7 @@ fn every_replica_has_the_result_of_commands_on_large_keys() {
 
 /// Its first attempt, on the worker, is rolled back.
 #[test]
-fn a_script_that_becomes_a_job_has_each_effect_once() {
+fn script_rerun_as_a_background_job_has_each_effect_once() {
     let data = tempfile::tempdir().unwrap();
     let node = Process::serve(data.path(), &[]);
     let (mut client, mut subscriber) = (node.client(), node.client());
@@ -125,7 +125,7 @@ fn flushed_keys_stay_gone_after_a_kill_and_later_writes_stay() {
 }
 
 #[test]
-fn a_key_that_a_job_keeps_alive_is_not_seen_to_expire_meanwhile() {
+fn key_persisted_by_a_running_job_never_reads_as_expired() {
     let data = tempfile::tempdir().unwrap();
     let node = Process::serve(data.path(), &["--workers", "1"]);
     let (mut client, mut reader) = (node.client(), node.client());

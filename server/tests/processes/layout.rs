@@ -100,7 +100,7 @@ fn of_nodes(plan: &str, name: &str) -> Vec<Option<u64>> {
 }
 
 #[test]
-fn a_plan_says_how_many_bytes_move() {
+fn layout_plan_reports_the_bytes_to_move() {
     let dirs: Vec<_> = (0..2).map(|_| tempfile::tempdir().unwrap()).collect();
     let one = Process::serve(dirs[0].path(), &["--name", "n0", "--replicas", "1"]);
     let mut two = Process::serve(dirs[1].path(), &["--name", "n1", "--join", &one.peer_address()]);
@@ -129,7 +129,7 @@ fn a_plan_says_how_many_bytes_move() {
 }
 
 #[test]
-fn two_layouts_committed_at_once_are_both_honoured_until_one_more_is_committed() {
+fn concurrent_layouts_are_both_honoured_until_the_next_commit() {
     let dirs: Vec<_> = (0..4).map(|_| tempfile::tempdir().unwrap()).collect();
     let nodes = cluster(&dirs);
     let (mut one, mut other) = (nodes[0].client(), nodes[3].client());
@@ -159,7 +159,7 @@ fn two_layouts_committed_at_once_are_both_honoured_until_one_more_is_committed()
 }
 
 #[test]
-fn what_cannot_be_staged_is_refused_with_the_reason() {
+fn invalid_layout_changes_are_refused_with_a_reason() {
     let dir = tempfile::tempdir().unwrap();
     let node = Process::serve(dir.path(), &["--name", "n0"]);
     let mut client = node.client();
@@ -189,7 +189,7 @@ fn what_cannot_be_staged_is_refused_with_the_reason() {
 
 /// Moves go on partition by partition: what the dead node has no part in is filled, and let go of.
 #[test]
-fn a_dead_node_holds_up_no_partition_but_its_own() {
+fn dead_node_blocks_only_the_moves_of_its_own_partitions() {
     let dirs: Vec<_> = (0..5).map(|_| tempfile::tempdir().unwrap()).collect();
     let mut nodes = cluster(&dirs);
     let mut client = nodes[1].client();
@@ -213,7 +213,7 @@ fn a_dead_node_holds_up_no_partition_but_its_own() {
 }
 
 #[test]
-fn shares_of_those_who_join_are_exact_and_a_dead_member_blocks_only_what_it_has_owned() {
+fn automatic_shares_are_even_and_a_dead_member_blocks_only_its_own_partitions() {
     let dirs: Vec<_> = (0..6).map(|_| tempfile::tempdir().unwrap()).collect();
     let mut nodes = cluster(&dirs[..5]);
     let mut client = nodes[0].client();

@@ -132,7 +132,7 @@ fn a_member_joins_leaves_and_is_removed() {
 }
 
 #[test]
-fn a_member_takes_the_place_of_one_that_leaves_or_is_gone() {
+fn replace_hands_over_from_a_live_or_dead_member() {
     let data = tempfile::tempdir().unwrap();
     let [a, mut b, c] = three_nodes(data.path());
     assert_eq!(a.client().run("SET k v"), "OK");
@@ -160,7 +160,7 @@ fn a_member_takes_the_place_of_one_that_leaves_or_is_gone() {
 }
 
 #[test]
-fn every_member_begins_a_scrub_or_it_is_said_which_does_not() {
+fn scrub_starts_on_every_member_or_names_the_unreachable_ones() {
     let data = tempfile::tempdir().unwrap();
     let [a, b, mut c] = three_nodes(data.path());
     let shown = said(&run(&["scrub"], &a));
@@ -174,7 +174,7 @@ fn every_member_begins_a_scrub_or_it_is_said_which_does_not() {
 }
 
 #[test]
-fn in_a_planned_cluster_who_joins_bears_nothing_before_that_is_committed() {
+fn with_planned_placement_a_new_node_owns_nothing_until_a_commit() {
     let data = tempfile::tempdir().unwrap();
     let mut first = Process::serve(&data.path().join("a"), &["--name", "a", "--placement", "planned"]);
     first.kill();
@@ -197,7 +197,7 @@ fn in_a_planned_cluster_who_joins_bears_nothing_before_that_is_committed() {
 /// `dotted leave` ended with "nothing: it closed the connection" when the node that it asked was killed, though the cluster
 /// had carried on and was done soon.
 #[test]
-fn who_waits_at_a_node_that_is_killed_is_told_where_to_look() {
+fn commit_wait_reports_that_moves_continue_when_its_node_is_killed() {
     let data = tempfile::tempdir().unwrap();
     let [mut a, _b, mut c] = three_nodes(data.path());
     said(&run(&["layout", "stage", "--replicas", "2"], &a));

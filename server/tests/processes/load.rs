@@ -3,7 +3,7 @@
 use crate::support::{Process, dotted, dotted_with, refused, said};
 
 #[test]
-fn every_command_is_sent_as_often_as_was_asked_for_and_no_key_stays() {
+fn bench_sends_the_requested_count_of_each_command_and_removes_its_keys() {
     let data = tempfile::tempdir().unwrap();
     let node = Process::serve(data.path(), &["--in-memory", "--requirepass", "sesame"]);
     let mut client = node.client();
@@ -39,7 +39,7 @@ fn every_command_is_sent_as_often_as_was_asked_for_and_no_key_stays() {
 }
 
 #[test]
-fn answers_are_asked_for_within_a_time() {
+fn bench_timeout_ms_is_sent_and_late_replies_are_counted() {
     let data = tempfile::tempdir().unwrap();
     let node = Process::serve(data.path(), &["--in-memory"]);
     let load = [
@@ -67,7 +67,7 @@ fn answers_are_asked_for_within_a_time() {
 }
 
 #[test]
-fn it_ends_in_time_shows_a_table_and_says_what_was_refused() {
+fn bench_honours_seconds_prints_a_table_and_reports_errors() {
     let data = tempfile::tempdir().unwrap();
     let node = Process::serve(data.path(), &["--in-memory"]);
     let began = std::time::Instant::now();

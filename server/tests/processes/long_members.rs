@@ -61,7 +61,7 @@ fn long_members_survive_a_crash_on_each_engine() {
 }
 
 #[test]
-fn long_members_reach_a_node_that_was_cut_off_and_merge() {
+fn long_members_replicate_and_merge_after_a_netsplit() {
     let data = tempfile::tempdir().unwrap();
     let [mut a, mut b, c] = three_nodes(data.path());
     let (mut at_a, mut at_c, field) = (a.client(), c.client(), "f".repeat(100_000));

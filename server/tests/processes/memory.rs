@@ -77,7 +77,7 @@ fn assert_bounded(nodes: &[Process]) {
 }
 
 #[test]
-fn a_node_refuses_what_is_over_the_budget_and_changes_nothing() {
+fn single_node_refuses_commands_over_the_memory_budget_without_effect() {
     for workers in ["1", "3"] {
         let data = tempfile::tempdir().unwrap();
         assert_bounded(&[Process::serve(data.path(), &["--command-memory-bytes", BUDGET, "--workers", workers])]);
@@ -85,7 +85,7 @@ fn a_node_refuses_what_is_over_the_budget_and_changes_nothing() {
 }
 
 #[test]
-fn a_cluster_refuses_what_is_over_the_budget_and_changes_nothing() {
+fn cluster_refuses_commands_over_the_memory_budget_without_effect() {
     let data = tempfile::tempdir().unwrap();
     let flags = ["--command-memory-bytes", BUDGET, "--timeout-ms", "15000"];
     let first = Process::serve(&data.path().join("a"), &flags);
@@ -97,7 +97,7 @@ fn a_cluster_refuses_what_is_over_the_budget_and_changes_nothing() {
 }
 
 #[test]
-fn keys_holds_only_the_names_that_match() {
+fn keys_command_counts_only_matching_names_against_the_budget() {
     let node = crate::support::in_memory(&["--command-memory-bytes", "1048576", "--one-slot"]);
     let mut client = node.client();
     (0..200).for_each(|n| drop(client.call(&["SET", &format!("{n}:{}", "k".repeat(10_000)), "v"])));
@@ -106,7 +106,7 @@ fn keys_holds_only_the_names_that_match() {
 }
 
 #[test]
-fn what_was_popped_or_delivered_is_in_the_reply() {
+fn memory_budget_never_drops_popped_or_delivered_entries_from_a_reply() {
     let data = tempfile::tempdir().unwrap();
     let node = Process::serve(&data.path().join("a"), &["--command-memory-bytes", BUDGET]);
     let (mut client, value) = (node.client(), "v".repeat(1 << 20));

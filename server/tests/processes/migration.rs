@@ -72,7 +72,7 @@ fn assert_same(ours: &mut Client, theirs: &mut Client) {
 
 #[test]
 #[ignore = "needs redis-server and valkey-server"]
-fn dumps_and_rdb_files_are_read_whole_and_a_damaged_file_is_refused() {
+fn dumps_and_rdb_files_are_imported_exactly_and_a_damaged_file_is_refused() {
     for program in SERVERS {
         let data = tempfile::tempdir().expect("a directory");
         let (redis, imported, restored) = (Redis::start(program, data.path()), in_memory(&[]), in_memory(&[]));
@@ -108,7 +108,7 @@ fn dumps_and_rdb_files_are_read_whole_and_a_damaged_file_is_refused() {
 
 #[test]
 #[ignore = "needs redis-server and valkey-server"]
-fn follow_applies_writes_during_and_after_the_copy_and_leaves_other_keys() {
+fn import_follow_applies_writes_during_and_after_the_copy_and_keeps_other_keys() {
     for program in SERVERS {
         let data = tempfile::tempdir().expect("a directory");
         let (redis, node, rng) = (Redis::start(program, data.path()), in_memory(&[]), &mut fastrand::Rng::with_seed(2));
@@ -148,7 +148,7 @@ fn interrupt(import: Child) -> Output {
 /// A replica passes on its primary's stream, which does not select the database again.
 #[test]
 #[ignore = "needs redis-server and valkey-server"]
-fn follow_of_a_replica_applies_writes_to_their_database_and_compares_before_the_switch() {
+fn import_follow_of_a_replica_keeps_the_database_and_verifies_before_cutover() {
     let data = [(); 2].map(|()| tempfile::tempdir().expect("a directory"));
     let [primary, replica] = data.each_ref().map(|data| Redis::start("redis-server", data.path()));
     let (mut writer, node) = (primary.client(), in_memory(&[]));

@@ -35,7 +35,7 @@ fn without_token(said: &str) -> String {
 }
 
 #[test]
-fn contexts_and_siblings_are_told_beside_the_replies_of_plain_commands() {
+fn push_and_attr_modes_add_context_and_sibling_count_to_plain_replies() {
     let data = tempfile::tempdir().expect("a directory");
     let node = Process::serve(data.path(), &[]);
     let mut plain = node.client();
@@ -63,7 +63,7 @@ fn contexts_and_siblings_are_told_beside_the_replies_of_plain_commands() {
 }
 
 #[test]
-fn a_strict_connection_does_not_read_what_has_siblings() {
+fn strict_mode_refuses_to_read_a_key_with_siblings() {
     let data = tempfile::tempdir().expect("a directory");
     let node = Process::serve(data.path(), &[]);
     let mut client = node.client();
@@ -87,7 +87,7 @@ fn a_strict_connection_does_not_read_what_has_siblings() {
 
 /// In RESP2 a push frame looks like a reply, and would shift every later reply by one.
 #[test]
-fn contexts_are_told_as_long_as_the_protocol_can_and_the_client_listens() {
+fn push_mode_is_silent_with_reply_off_and_ends_with_resp2() {
     let data = tempfile::tempdir().expect("a directory");
     let node = Process::serve(data.path(), &[]);
     let mut client = Raw::connect(&node);

@@ -52,7 +52,7 @@ fn until_told(subscriber: &mut Client, event: &str, key: &str) {
 
 /// A subscriber at one node must get the events of keys that other nodes coordinate.
 #[test]
-fn a_subscriber_of_one_node_is_told_of_all_writes_once_where_that_is_wanted() {
+fn cluster_wide_flag_delivers_every_event_once_to_each_node() {
     let data = tempfile::tempdir().unwrap();
     let nodes = three_nodes(data.path());
     let mut subscribers = subscribers(&nodes, "EAC");
@@ -76,7 +76,7 @@ fn a_subscriber_of_one_node_is_told_of_all_writes_once_where_that_is_wanted() {
 /// The second of two writes to a key has seen the first alone, and what that one had replaced was taken for a sibling by the
 /// other owners.
 #[test]
-fn what_one_transaction_writes_twice_is_merged_nowhere() {
+fn key_written_twice_in_a_transaction_emits_no_merge_event() {
     let data = tempfile::tempdir().unwrap();
     let nodes = three_nodes(data.path());
     let mut subscribers = subscribers(&nodes, "ED");
@@ -95,7 +95,7 @@ fn what_one_transaction_writes_twice_is_merged_nowhere() {
 }
 
 #[test]
-fn a_write_is_told_of_by_the_one_node_that_coordinates_its_key() {
+fn write_event_is_published_by_exactly_one_node() {
     let data = tempfile::tempdir().unwrap();
     let nodes = three_nodes(data.path());
     let mut subscribers = subscribers(&nodes, "EA");
@@ -126,7 +126,7 @@ fn a_write_is_told_of_by_the_one_node_that_coordinates_its_key() {
 }
 
 #[test]
-fn siblings_merges_and_decisions_are_told_of_where_they_happen() {
+fn sibling_and_resolved_events_are_published_only_with_flag_d() {
     let data = tempfile::tempdir().unwrap();
     let nodes = three_nodes(data.path());
     // Without D nobody is told, whatever else is asked for.
@@ -164,7 +164,7 @@ fn siblings_merges_and_decisions_are_told_of_where_they_happen() {
 }
 
 #[test]
-fn a_key_that_ends_is_told_of_when_it_is_removed() {
+fn expiry_publishes_an_expired_event() {
     let data = tempfile::tempdir().unwrap();
     let nodes = [Process::serve(data.path(), &["--in-memory", "--notify-keyspace-events", "Exg"])];
     let mut client = nodes[0].client();

@@ -11,7 +11,7 @@ fn alone_on_the_disk() -> MutexGuard<'static, ()> {
 }
 
 #[test]
-fn one_client_too_many_is_told_so_and_let_go() {
+fn client_over_maxclients_gets_an_error_and_is_disconnected() {
     let data = tempfile::tempdir().expect("a directory");
     let node = Process::serve(data.path(), &["--maxclients", "3"]);
     let mut clients: Vec<_> = (0..3).map(|_| node.client()).collect();
@@ -25,7 +25,7 @@ fn one_client_too_many_is_told_so_and_let_go() {
 
 /// Clients that connect at the same moment must each be counted before the next is admitted.
 #[test]
-fn of_many_who_come_at_once_no_more_are_let_in_than_may_be() {
+fn maxclients_holds_for_simultaneous_connections() {
     let data = tempfile::tempdir().expect("a directory");
     let node = Process::serve(data.path(), &["--maxclients", "3"]);
     node.signal("STOP");
@@ -40,7 +40,7 @@ fn of_many_who_come_at_once_no_more_are_let_in_than_may_be() {
 
 /// Far more than the disk takes at once: what is refused says so, everything else is there, and so is room soon after.
 #[test]
-fn writes_beyond_the_disk_are_refused_and_no_other() {
+fn writes_over_the_disk_backlog_get_busy_and_accepted_ones_are_kept() {
     let _alone = alone_on_the_disk();
     let data = tempfile::tempdir().expect("a directory");
     let flags = ["--backlog-bytes", "1048576", "--durability", "interval", "--workers", "1"];
@@ -85,7 +85,7 @@ fn buffered(list: &str) -> Vec<usize> {
 
 /// Each of them keeps within its own limits.
 #[test]
-fn of_clients_with_too_much_in_buffers_the_one_with_the_most_is_sent_away() {
+fn maxmemory_clients_evicts_the_largest_client_without_no_evict() {
     let data = tempfile::tempdir().expect("a directory");
     let node = Process::serve(data.path(), &[]);
     let (mut watcher, mut spared) = (node.client(), node.client());
@@ -107,7 +107,7 @@ fn of_clients_with_too_much_in_buffers_the_one_with_the_most_is_sent_away() {
 }
 
 #[test]
-fn replies_that_a_client_does_not_take_are_among_what_it_has_in_buffers() {
+fn unread_replies_count_towards_maxmemory_clients() {
     let data = tempfile::tempdir().expect("a directory");
     let node = Process::serve(data.path(), &[]);
     let (mut watcher, mut reader) = (node.client(), node.client());
@@ -122,7 +122,7 @@ fn replies_that_a_client_does_not_take_are_among_what_it_has_in_buffers() {
 
 /// The 50,000 keys of one `MSET` must not be sent to other nodes at once, or most requests time out in the queue.
 #[test]
-fn a_command_of_very_many_keys_is_carried_out_in_a_cluster() {
+fn mset_of_50_000_keys_succeeds_in_a_cluster() {
     const KEYS: usize = 50_000;
     let _alone = alone_on_the_disk();
     let data = tempfile::tempdir().expect("a directory");
@@ -136,7 +136,7 @@ fn a_command_of_very_many_keys_is_carried_out_in_a_cluster() {
 
 /// A reply that has been sent must stop counting, or idle clients are disconnected.
 #[test]
-fn a_client_that_has_taken_its_replies_has_nothing_in_buffers() {
+fn sent_replies_stop_counting_as_client_memory() {
     let _alone = alone_on_the_disk();
     let data = tempfile::tempdir().expect("a directory");
     let [a, b, c] = crate::support::three_nodes(data.path());
@@ -149,7 +149,7 @@ fn a_client_that_has_taken_its_replies_has_nothing_in_buffers() {
 }
 
 #[test]
-fn what_a_client_has_the_node_keep_is_among_what_it_has_in_buffers() {
+fn subscriptions_watches_and_queued_commands_count_towards_maxmemory_clients() {
     let data = tempfile::tempdir().expect("a directory");
     let node = Process::serve(data.path(), &["--maxmemory-clients", "2000000"]);
     for (first, command) in [("PING", "SUBSCRIBE"), ("PING", "WATCH"), ("MULTI", "GET")] {
@@ -165,7 +165,7 @@ fn what_a_client_has_the_node_keep_is_among_what_it_has_in_buffers() {
 
 /// Answers that arrive from another worker while a reply is being written count against the memory limit too.
 #[test]
-fn replies_of_another_worker_count_as_they_come() {
+fn replies_from_another_worker_count_towards_maxmemory_clients() {
     let data = tempfile::tempdir().expect("a directory");
     let node = Process::serve(data.path(), &["--workers", "2", "--in-memory", "--maxmemory-clients", "100000000"]);
     let mut watcher = node.client();

@@ -6,7 +6,7 @@ use crate::support::{Process, said};
 
 #[test]
 #[ignore = "needs Chromium and playwright"]
-fn the_page_shows_siblings_decides_between_them_and_takes_no_value_for_a_part_of_itself() {
+fn web_page_shows_and_resolves_siblings_and_escapes_html_in_values() {
     let data = tempfile::tempdir().unwrap();
     let node = Process::serve(data.path(), &["--in-memory", "--name", "solo", "--http", "127.0.0.1:0"]);
     let mut client = node.client();
@@ -31,7 +31,7 @@ fn the_page_shows_siblings_decides_between_them_and_takes_no_value_for_a_part_of
 
 #[test]
 #[ignore = "needs schemathesis"]
-fn what_is_described_is_what_is_answered() {
+fn http_responses_conform_to_the_openapi_description() {
     let data = tempfile::tempdir().unwrap();
     // On disk: a node in memory refuses `dw=1`, as it has to.
     let node = Process::serve(data.path(), &["--http", "127.0.0.1:0"]);

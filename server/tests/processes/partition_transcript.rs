@@ -36,7 +36,7 @@ fn line_after<'a>(reply: &'a str, word: &str) -> Vec<&'a str> {
 }
 
 #[test]
-fn both_sides_of_a_partition_write_and_nothing_is_lost() {
+fn quick_start_netsplit_accepts_writes_on_both_sides_and_loses_none() {
     let (data, port) = (tempfile::tempdir().unwrap(), three_free_ports());
     let demo = start(data.path(), port, &[]);
     let connect = |n: u16| Client::connect(&format!("127.0.0.1:{}", port + n));

@@ -86,7 +86,7 @@ fn is_closed(mut stream: TcpStream) -> bool {
 }
 
 #[test]
-fn who_does_not_belong_here_is_told_why_and_counted() {
+fn incompatible_peers_are_refused_with_a_reason_and_counted() {
     let data = tempfile::tempdir().expect("it works");
     let node = Process::serve(data.path(), &[]);
     node.client().run("SET k v");
@@ -113,7 +113,7 @@ fn who_does_not_belong_here_is_told_why_and_counted() {
 }
 
 #[test]
-fn damaged_forged_and_oversized_frames_end_their_connection_only() {
+fn damaged_forged_and_oversized_frames_affect_only_their_connection() {
     let data = tempfile::tempdir().expect("it works");
     let node = Process::serve(data.path(), &[]);
     node.client().run("SET k v");
@@ -159,7 +159,7 @@ fn damaged_forged_and_oversized_frames_end_their_connection_only() {
 
 /// It says to know of a thousand writes that this node has not made, and to have nothing else.
 #[test]
-fn a_member_that_lies_about_clocks_changes_nothing() {
+fn forged_clocks_from_a_member_change_no_data() {
     let data = tempfile::tempdir().expect("it works");
     let node = Process::serve(data.path(), &[]);
     let mut client = node.client();
@@ -192,7 +192,7 @@ fn a_member_that_lies_about_clocks_changes_nothing() {
 
 /// A frame that a node has sent is no frame when it comes again, and none without those before it.
 #[test]
-fn recorded_frames_end_their_connection() {
+fn replayed_or_skipped_frames_close_their_connection() {
     let data = tempfile::tempdir().expect("it works");
     let node = Process::serve(data.path(), &[]);
     let numbering = Hello { capabilities: Capabilities::NUMBERED_FRAMES, ..hello(cluster_of(&node)) };
@@ -227,7 +227,7 @@ fn serve(data: &Path, flags: &[&str], more: &[String]) -> Result<Process, String
 
 #[test]
 #[ignore = "long: restarts nodes or waits for timeouts"]
-fn with_certificates_only_nodes_of_the_authority_come_in() {
+fn peer_tls_admits_only_node_certificates_of_the_configured_ca() {
     let data = tempfile::tempdir().expect("it works");
     let [ours, others] = ["ours", "others"].map(|name| {
         let authority = Authority::new(&data.path().join(name));
@@ -259,7 +259,7 @@ fn with_certificates_only_nodes_of_the_authority_come_in() {
 }
 
 #[test]
-fn clients_come_by_tls_and_need_a_certificate_if_that_is_asked_for() {
+fn client_tls_requires_a_certificate_only_with_tls_ca() {
     let data = tempfile::tempdir().expect("it works");
     let authority = Authority::new(&data.path().join("certificates"));
     authority.certify("server", "localhost");
@@ -309,7 +309,7 @@ fn clients_come_by_tls_and_need_a_certificate_if_that_is_asked_for() {
 /// A node of another cluster at a dead member's address refuses the members that dial it. They must keep running.
 #[test]
 #[ignore = "long: restarts nodes or waits for timeouts"]
-fn members_outlive_a_stranger_at_the_address_of_one_of_them() {
+fn member_keeps_running_when_a_foreign_node_takes_a_peers_address() {
     let data = tempfile::tempdir().expect("it works");
     let port = crate::support::three_free_ports();
     let at = |n: u16| format!("127.0.0.1:{}", port + n);
@@ -367,7 +367,7 @@ fn way(from: u16, to: u16) -> Arc<AtomicUsize> {
 /// A connection that stays open but carries nothing must be replaced, the bulk connection too.
 #[test]
 #[ignore = "long: restarts nodes or waits for timeouts"]
-fn a_connection_on_which_nothing_comes_is_replaced() {
+fn stalled_peer_connection_is_replaced() {
     let data = tempfile::tempdir().expect("it works");
     let (port, way_port) = (crate::support::three_free_ports(), crate::support::three_free_ports());
     let stuck = way(way_port, port);
@@ -394,7 +394,7 @@ fn a_connection_on_which_nothing_comes_is_replaced() {
 /// A frame that is announced longer than it is must not swallow all later ones.
 #[test]
 #[ignore = "long: restarts nodes or waits for timeouts"]
-fn a_frame_that_does_not_come_to_its_end_ends_its_connection() {
+fn incomplete_frame_times_out_and_closes_its_connection() {
     let data = tempfile::tempdir().expect("it works");
     let node = Process::serve(data.path(), &[]);
     let (mut stream, _) = greet(&node, &hello(cluster_of(&node)));
@@ -407,7 +407,7 @@ fn a_frame_that_does_not_come_to_its_end_ends_its_connection() {
 
 /// Hundreds of silent connections must not delay a returning member.
 #[test]
-fn a_crowd_that_says_nothing_keeps_nobody_away() {
+fn hundreds_of_silent_connections_do_not_block_a_handshake() {
     let data = tempfile::tempdir().expect("it works");
     let node = Process::serve(data.path(), &[]);
     let silent = || TcpStream::connect(node.peer_address()).expect("it works");

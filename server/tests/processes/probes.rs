@@ -7,7 +7,7 @@ fn probe(node: &Process, kind: &str) -> std::process::Output {
 }
 
 #[test]
-fn a_node_that_is_paused_or_full_of_clients_is_alive() {
+fn liveness_probe_passes_while_paused_or_at_maxclients() {
     let mut node = in_memory(&[]);
     let mut client = node.client();
     assert_eq!(client.run("CLIENT PAUSE 600000 ALL"), "OK");
@@ -23,7 +23,7 @@ fn a_node_that_is_paused_or_full_of_clients_is_alive() {
 }
 
 #[test]
-fn a_node_is_ready_while_it_can_serve_its_default_requests() {
+fn readiness_probe_passes_only_while_the_default_quorum_is_reachable() {
     let data = tempfile::tempdir().unwrap();
     let [a, b, c] = three_nodes(data.path());
     drop((b, c));

@@ -6,7 +6,7 @@ use crate::support::{Process, dotted, in_memory, refused};
 const OPEN: &str = "leaves the user default without a password";
 
 #[test]
-fn an_acl_file_is_read_with_any_line_ends_and_one_that_leaves_the_node_open_is_warned_of() {
+fn acl_file_accepts_any_line_ending_and_warns_of_a_passwordless_default_user() {
     let data = tempfile::tempdir().unwrap();
     let file = data.path().join("users.acl");
     let start = |text: &str| {
@@ -61,7 +61,7 @@ fn sighup_reloads_users_and_certificates_and_keeps_them_if_the_files_are_wrong()
 }
 
 #[test]
-fn no_name_or_path_forges_a_line() {
+fn newline_in_a_name_or_path_cannot_forge_a_log_line() {
     let (data, forged) = (tempfile::tempdir().unwrap(), "a\nERROR forged");
     let has_no_forged_line =
         |log: &str| log.contains("forged") && !log.lines().any(|line| line.starts_with("ERROR forged"));

@@ -9,7 +9,7 @@ fn eval(client: &mut Client, script: &str) -> String {
 }
 
 #[test]
-fn a_transaction_uses_the_script_cache_of_the_node_asked_in_the_order_of_its_commands() {
+fn transaction_uses_the_receiving_nodes_script_cache_in_command_order() {
     let data = tempfile::tempdir().unwrap();
     let sha = server::scripts::sha1_hex(INCREMENT.as_bytes());
     let unknown = "NOSCRIPT No matching script. Please use EVAL.";
@@ -36,7 +36,7 @@ fn a_transaction_uses_the_script_cache_of_the_node_asked_in_the_order_of_its_com
 }
 
 #[test]
-fn a_stopped_script_changes_nothing_on_any_replica_and_publishes_nothing() {
+fn script_stopped_at_a_limit_changes_no_replica_and_publishes_nothing() {
     let data = tempfile::tempdir().unwrap();
     let nodes = three_nodes(data.path());
     nodes.iter().for_each(|node| assert_eq!(node.client().run("CONFIG SET lua-time-limit 200"), "OK"));
@@ -67,7 +67,7 @@ fn a_stopped_script_changes_nothing_on_any_replica_and_publishes_nothing() {
 
 /// Each of these would run for minutes, or allocate gigabytes, inside one library function.
 #[test]
-fn library_functions_obey_the_limits_of_time_and_memory() {
+fn lua_library_functions_obey_time_and_memory_limits() {
     let node = in_memory(&["--lua-time-limit", "300"]);
     let mut client = node.client();
     // Only the powers of two are set, and the length is half a billion.
@@ -97,7 +97,7 @@ fn library_functions_obey_the_limits_of_time_and_memory() {
 }
 
 #[test]
-fn table_functions_give_the_results_of_lua() {
+fn table_insert_remove_and_sort_behave_as_in_standard_lua() {
     let node = in_memory(&[]);
     let script = "local t = {} for i = 1, 10000 do t[i] = i end
         table.insert(t, 2, 'a') table.insert(t, 'z') table.insert(t, 0, 'o')
@@ -125,7 +125,7 @@ fn commands_in_a_script_obey_the_limits_of_values_and_keys() {
 }
 
 #[test]
-fn scripts_have_the_json_settings_flags_and_error_places_of_redis() {
+fn cjson_settings_shebang_flags_and_error_lines_match_redis() {
     let node = crate::support::in_memory(&[]);
     for (script, expected) in [
         (r#"return #cjson.decode('"\255\254"')"#, "2"),

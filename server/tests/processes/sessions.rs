@@ -4,7 +4,7 @@
 use crate::support::three_nodes;
 
 #[test]
-fn a_session_goes_on_at_another_node_and_is_told_rather_the_truth_than_something_older() {
+fn session_token_works_on_another_node_and_gets_behind_instead_of_stale_data() {
     let data = tempfile::tempdir().unwrap();
     let [a, b, c] = three_nodes(data.path());
     let (mut at_a, mut at_b) = (a.client(), b.client());
@@ -53,7 +53,7 @@ fn a_session_goes_on_at_another_node_and_is_told_rather_the_truth_than_something
 }
 
 #[test]
-fn a_read_that_repairs_does_not_see_a_later_write_of_its_pipeline() {
+fn read_repair_does_not_expose_a_later_write_of_the_same_pipeline() {
     let data = tempfile::tempdir().expect("a directory");
     let nodes = crate::support::three_nodes(data.path());
     let mut client = nodes[0].client();

@@ -35,7 +35,7 @@ fn transfers_between_slots_are_atomic_for_readers_and_across_a_kill() {
 }
 
 #[test]
-fn a_node_that_has_served_cross_slot_commands_names_their_prefixes_when_another_joins() {
+fn first_join_logs_the_key_prefixes_used_in_cross_slot_commands() {
     let data = tempfile::tempdir().expect("a directory");
     let first = Process::serve(&data.path().join("a"), &["--name", "a"]);
     assert_eq!(first.client().run_all("RPUSH jobs:new x; BLMOVE jobs:new jobs:busy LEFT LEFT 0"), "1; x");
@@ -45,7 +45,7 @@ fn a_node_that_has_served_cross_slot_commands_names_their_prefixes_when_another_
 }
 
 #[test]
-fn only_an_empty_bucket_changes_its_slot() {
+fn bucket_oneslot_can_change_only_while_the_bucket_is_empty() {
     let data = tempfile::tempdir().expect("a directory");
     let nodes = three_nodes(data.path());
     let mut client = nodes[0].client();

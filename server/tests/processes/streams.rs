@@ -10,7 +10,7 @@ fn ids(reply: &str) -> Vec<String> {
 }
 
 #[test]
-fn what_both_sides_add_is_all_there_and_a_cursor_misses_none_of_it() {
+fn entries_from_both_sides_of_a_netsplit_merge_and_dot_xread_misses_none() {
     let data = tempfile::tempdir().unwrap();
     let [a, b, c] = three_nodes(data.path());
     let (mut at_a, mut at_b, mut at_c) = (a.client(), b.client(), c.client());
@@ -48,7 +48,7 @@ fn what_both_sides_add_is_all_there_and_a_cursor_misses_none_of_it() {
 }
 
 #[test]
-fn a_reader_that_waits_is_told_of_an_entry_added_at_another_node() {
+fn blocked_xread_wakes_on_an_entry_added_at_another_node() {
     let data = tempfile::tempdir().unwrap();
     let [a, b, c] = three_nodes(data.path());
     for (from, to) in [(&a, &b), (&b, &c), (&c, &a)] {
@@ -63,7 +63,7 @@ fn a_reader_that_waits_is_told_of_an_entry_added_at_another_node() {
 }
 
 #[test]
-fn a_group_shares_entries_and_each_is_given_to_somebody_on_both_sides_of_a_cut() {
+fn consumer_group_delivers_each_entry_once_and_once_per_side_in_a_netsplit() {
     let data = tempfile::tempdir().unwrap();
     let [a, b, c] = three_nodes(data.path());
     let (mut at_a, mut at_b, mut at_c) = (a.client(), b.client(), c.client());
@@ -122,7 +122,7 @@ fn long_streams_are_read_page_by_page_and_trimmed_from_their_front() {
 
 /// As redis-cli shows it, but for times.
 #[test]
-fn a_stream_is_shown_whole_with_what_is_not_acknowledged() {
+fn xinfo_stream_full_lists_entries_groups_and_pending_entries() {
     let data = tempfile::tempdir().unwrap();
     let node = Process::serve(data.path(), &["--in-memory"]);
     let mut client = node.client();
@@ -142,7 +142,7 @@ fn a_stream_is_shown_whole_with_what_is_not_acknowledged() {
 }
 
 #[test]
-fn replies_that_redis_7_0_lacks_are_those_of_later_releases() {
+fn xread_errors_group_lag_and_bitcount_follow_redis_releases_after_7_0() {
     let node = crate::support::in_memory(&[]);
     let mut client = node.client();
     for (command, name, id) in [("XREAD", "xread", '$'), ("XREADGROUP GROUP g c", "xreadgroup", '>')] {

@@ -13,7 +13,7 @@ fn fill(client: &mut crate::support::Client) {
 }
 
 #[test]
-fn every_key_is_looked_at_once_from_every_node() {
+fn dot_count_and_mapreduce_visit_each_key_once_from_any_node() {
     let data = tempfile::tempdir().expect("a directory");
     let nodes = three_nodes(data.path());
     fill(&mut nodes[0].client());
@@ -35,7 +35,7 @@ fn every_key_is_looked_at_once_from_every_node() {
 }
 
 #[test]
-fn what_cannot_be_done_is_said_and_changes_nothing() {
+fn invalid_map_or_reduce_script_gets_an_error_and_changes_nothing() {
     let data = tempfile::tempdir().expect("a directory");
     let node = Process::serve(data.path(), &[]);
     let mut client = node.client();
@@ -58,7 +58,7 @@ fn what_cannot_be_done_is_said_and_changes_nothing() {
 
 /// A map over all keys of a single node must let other commands through, and stop when its client disconnects.
 #[test]
-fn others_have_their_turn_and_a_sweep_ends_with_its_client() {
+fn mapreduce_yields_to_other_clients_and_stops_when_its_client_disconnects() {
     const KEYS: u64 = 5_000;
     let data = tempfile::tempdir().expect("a directory");
     let node = Process::serve(data.path(), &[]);
@@ -84,7 +84,7 @@ fn others_have_their_turn_and_a_sweep_ends_with_its_client() {
 }
 
 #[test]
-fn a_receipt_names_each_owner_that_has_looked_once() {
+fn receipt_of_a_keyspace_scan_lists_each_live_owner_once() {
     let data = tempfile::tempdir().expect("a directory");
     let [a, _b, mut c] = three_nodes(data.path());
     let mut client = a.client();

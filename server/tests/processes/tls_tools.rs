@@ -101,7 +101,7 @@ fn get(address: &str, ca: &str, path: &str) -> std::io::Result<String> {
 }
 
 #[test]
-fn http_is_spoken_by_tls_alone_or_beside_the_plain_one() {
+fn https_works_alone_or_alongside_plain_http() {
     let data = tempfile::tempdir().expect("a directory");
     let [ours, others] = ["ours", "others"].map(|name| {
         let authority = Authority::new(&data.path().join(name));
@@ -135,7 +135,7 @@ fn http_is_spoken_by_tls_alone_or_beside_the_plain_one() {
 
 #[test]
 #[ignore = "long: restarts nodes or waits for timeouts"]
-fn a_certificate_that_is_replaced_is_shown_without_a_restart() {
+fn replaced_certificate_is_served_without_a_restart() {
     let data = tempfile::tempdir().expect("a directory");
     let [ours, others] = ["ours", "others"].map(|name| {
         let authority = Authority::new(&data.path().join(name));

@@ -167,7 +167,7 @@ fn a_token_for_another_audience_or_issuer_is_refused() {
 }
 
 #[test]
-fn a_key_is_chosen_by_its_id_and_has_one_algorithm_and_clocks_may_differ() {
+fn signing_key_is_chosen_by_kid_with_a_fixed_algorithm_and_clock_skew_is_allowed() {
     let (data, [first, second]) = (tempfile::tempdir().unwrap(), ["one", "two"].map(Issuer::new));
     let secret = json!({"kty": "oct", "kid": "shared", "k": "MDEyMzQ1Njc4OWFiY2RlZjAxMjM0NTY3ODlhYmNkZWY"});
     let keys = json!({"keys": [{"kty": "AKP", "alg": "ML-DSA-44"}, first.public(), second.public(), secret]});
@@ -202,7 +202,7 @@ fn publish(text: Arc<Mutex<String>>) -> String {
 }
 
 #[test]
-fn keys_at_a_url_rotate_and_a_connection_ends_with_its_key() {
+fn jwks_url_rotates_keys_and_removing_a_key_closes_its_connections() {
     let (data, [old, new]) = (tempfile::tempdir().unwrap(), ["old", "new"].map(Issuer::new));
     let published = Arc::new(Mutex::new(json!({"keys": [old.public()]}).to_string()));
     let address = publish(Arc::clone(&published));
@@ -227,7 +227,7 @@ fn keys_at_a_url_rotate_and_a_connection_ends_with_its_key() {
 }
 
 #[test]
-fn rules_grant_each_subject_its_own_keys_and_the_claim_has_a_path() {
+fn sync_rules_substitute_the_subject_and_sync_claim_selects_a_nested_claim() {
     let (data, issuer) = (tempfile::tempdir().unwrap(), Issuer::new("one"));
     let flags = ["--sync-write", "user:{sub}:", "--sync-claim", "https://app.example/meta.sync"];
     let node = serve_with_keys(data.path(), &issuer.public().to_string(), &flags);

@@ -53,7 +53,7 @@ fn shown(client: &mut Client) -> Vec<String> {
 
 #[test]
 #[ignore = "long: restarts nodes or waits for timeouts"]
-fn a_backup_of_a_running_node_makes_a_new_cluster_the_same() {
+fn restore_reproduces_a_backup_and_refuses_a_damaged_one() {
     let data = tempfile::tempdir().unwrap();
     let (old, new) = (Process::serve(&data.path().join("old"), &[]), Process::serve(&data.path().join("new"), &[]));
     let (mut old_client, mut new_client) = (old.client(), new.client());
@@ -100,7 +100,7 @@ fn a_backup_of_a_running_node_makes_a_new_cluster_the_same() {
 /// Large elements must be split into commands that a server accepts, since `--replace` has deleted the old list.
 /// Functions and buckets must not be dropped silently.
 #[test]
-fn a_backup_brings_back_long_elements_functions_and_buckets() {
+fn backup_restores_large_elements_functions_and_buckets() {
     let data = tempfile::tempdir().unwrap();
     let [old, new] = ["old", "new"].map(|name| Process::serve(&data.path().join(name), &["--in-memory"]));
     let (mut from, mut to) = (old.client(), new.client());
@@ -177,7 +177,7 @@ fn a_running_redis_is_imported_into_a_cluster() {
 
 #[test]
 #[ignore = "needs redis-server"]
-fn the_files_of_a_redis_are_imported_and_stay_as_they_are() {
+fn rdb_and_aof_files_are_imported_and_left_unchanged() {
     let data = tempfile::tempdir().unwrap();
     let redis = Redis::start("redis-server", data.path());
     let mut from = redis.client();

@@ -79,7 +79,7 @@ fn alone() -> (Process, tempfile::TempDir) {
 }
 
 #[test]
-fn what_was_read_is_told_to_be_void_once_when_it_changes() {
+fn tracked_key_is_invalidated_once_when_it_changes() {
     let (node, _data) = alone();
     let (mut reader, mut writer) = (Reader::tracking(&node, ""), node.client());
     writer.run("MSET k 1 other 1");
@@ -122,7 +122,7 @@ fn what_was_read_is_told_to_be_void_once_when_it_changes() {
 }
 
 #[test]
-fn with_noloop_a_client_is_told_of_the_writes_of_others_only() {
+fn noloop_invalidates_only_for_writes_of_other_clients() {
     let data = tempfile::tempdir().expect("a folder");
     let node = Process::serve(data.path(), &["--workers", "2"]);
     for (options, key) in
@@ -145,7 +145,7 @@ fn with_noloop_a_client_is_told_of_the_writes_of_others_only() {
 }
 
 #[test]
-fn noloop_covers_a_write_that_runs_as_a_job() {
+fn noloop_also_applies_to_a_write_run_as_a_background_job() {
     let (node, _data) = alone();
     let mut own = Reader::tracking(&node, "NOLOOP BCAST");
     let members: Vec<String> = (0..30_000).map(|number| number.to_string()).collect();
@@ -154,7 +154,7 @@ fn noloop_covers_a_write_that_runs_as_a_job() {
 }
 
 #[test]
-fn with_noloop_everything_is_void_after_a_write_that_may_have_taken_effect() {
+fn noloop_invalidates_all_keys_after_a_write_with_an_unknown_outcome() {
     let data = tempfile::tempdir().expect("a folder");
     let [a, _b, c] = three_nodes(data.path());
     let mut own = Reader::tracking(&a, "NOLOOP");
@@ -164,7 +164,7 @@ fn with_noloop_everything_is_void_after_a_write_that_may_have_taken_effect() {
 }
 
 #[test]
-fn a_client_chooses_what_it_keeps_or_follows_prefixes() {
+fn optin_optout_and_bcast_prefixes_select_the_tracked_keys() {
     let (node, _data) = alone();
     let mut writer = node.client();
     let (mut asks, mut declines) = (Reader::tracking(&node, "OPTIN"), Reader::tracking(&node, "OPTOUT"));
@@ -190,7 +190,7 @@ fn a_client_chooses_what_it_keeps_or_follows_prefixes() {
 }
 
 #[test]
-fn another_connection_can_be_told_in_its_place() {
+fn redirect_sends_invalidations_to_another_connection_and_reports_its_loss() {
     let (node, _data) = alone();
     let (mut told, mut plain, mut writer) = (node.client(), node.client(), node.client());
     let id = told.run("CLIENT ID");
@@ -212,7 +212,7 @@ fn another_connection_can_be_told_in_its_place() {
 }
 
 #[test]
-fn what_others_write_and_what_merges_is_told_as_well() {
+fn writes_at_other_nodes_and_netsplit_merges_invalidate_tracked_keys() {
     let data = tempfile::tempdir().expect("a directory");
     let [a, b, c] = three_nodes(data.path());
     let mut reader = Reader::tracking(&c, "");
@@ -236,7 +236,7 @@ fn what_others_write_and_what_merges_is_told_as_well() {
 
 /// Of four nodes three own a key; the fourth hears of no change.
 #[test]
-fn what_a_node_does_not_own_is_void_as_soon_as_it_is_read() {
+fn key_read_at_a_non_owner_is_invalidated_at_once() {
     let data = tempfile::tempdir().expect("a directory");
     let [a, b, c] = three_nodes(data.path());
     let (mut early, mut follows) = (Reader::tracking(&a, ""), Reader::tracking(&a, "BCAST"));

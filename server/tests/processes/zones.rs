@@ -35,7 +35,7 @@ fn zones_in_receipt(reply: &str) -> String {
 }
 
 #[test]
-fn two_sites_keep_two_copies_each_and_survive_the_loss_of_one() {
+fn two_zones_keep_two_replicas_each_and_survive_the_loss_of_one_zone() {
     let data = tempfile::tempdir().unwrap();
     let [e1, e2, e3, mut w1, mut w2] =
         cluster(data.path(), ["e1", "e2", "e3", "w1", "w2"], &["--replicas-per-zone", "2"]);
@@ -78,7 +78,7 @@ fn two_sites_keep_two_copies_each_and_survive_the_loss_of_one() {
 }
 
 #[test]
-fn local_and_global_keys_and_sessions_work_over_a_round_trip_of_300_ms() {
+fn zone_and_cluster_locality_sessions_and_lag_work_with_a_300_ms_round_trip() {
     let data = tempfile::tempdir().unwrap();
     let nodes = cluster(data.path(), ["a", "b", "c"], &["--zone-delay-ms", "150"]);
     let [mut a, mut b, mut c] = nodes.each_ref().map(Process::client);
@@ -120,7 +120,7 @@ fn local_and_global_keys_and_sessions_work_over_a_round_trip_of_300_ms() {
 }
 
 #[test]
-fn a_node_keeps_its_zone_and_is_not_ready_until_it_has_met_a_member() {
+fn restarted_node_keeps_its_zone_and_is_not_ready_until_it_reaches_a_member() {
     let data = tempfile::tempdir().unwrap();
     for mut node in cluster(data.path(), ["a", "b"], &[]) {
         node.terminate();
@@ -136,7 +136,7 @@ fn a_node_keeps_its_zone_and_is_not_ready_until_it_has_met_a_member() {
 }
 
 #[test]
-fn bad_zones_and_localities_are_refused_and_seeds_come_from_every_source() {
+fn invalid_zone_locality_and_join_values_are_refused_and_seed_lists_parse() {
     let serve = |flags: &[&str]| dotted(&[&["serve", "--print-config"], flags].concat());
     assert!(refused(&serve(&["--zone", ""])).contains("1 to 64 bytes"));
     assert!(refused(&serve(&["--zone", "a\nb"])).contains("control characters"));
@@ -155,7 +155,7 @@ fn bad_zones_and_localities_are_refused_and_seeds_come_from_every_source() {
 
 #[test]
 #[ignore = "needs Chromium and playwright"]
-fn the_page_of_the_demo_with_regions_shows_lag_and_cuts_a_zone_off() {
+fn demo_page_with_regions_shows_lag_and_isolates_a_zone() {
     let (data, port) = (tempfile::tempdir().unwrap(), three_free_ports());
     let _demo = crate::partition_transcript::start(data.path(), port, &["--regions"]);
     let script = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/page/regions.py");
@@ -163,7 +163,7 @@ fn the_page_of_the_demo_with_regions_shows_lag_and_cuts_a_zone_off() {
 }
 
 #[test]
-fn while_the_other_site_is_down_a_restarted_owner_serves_nothing_stale() {
+fn restarted_owner_serves_no_stale_data_while_the_other_zone_is_down() {
     let data = tempfile::tempdir().unwrap();
     let [e1, mut e2, mut w1, mut w2] = cluster(data.path(), ["e1", "e2", "w1", "w2"], &["--replicas-per-zone", "2"]);
     let (mut east, mut count) = (e1.client(), 0);
@@ -196,7 +196,7 @@ fn while_the_other_site_is_down_a_restarted_owner_serves_nothing_stale() {
 }
 
 #[test]
-fn a_running_cluster_takes_its_replicas_per_zone_from_a_restarted_member() {
+fn first_replicas_per_zone_flag_sets_the_cluster_value_and_later_ones_are_ignored() {
     let data = tempfile::tempdir().unwrap();
     let [e1, _e2, _w1, mut w2] = cluster(data.path(), ["e1", "e2", "w1", "w2"], &[]);
     w2.kill();

@@ -4,7 +4,7 @@
 //! This test holds that no vector of a release has been changed or dropped from there. 9bbccc8 added only those of apps.
 
 #[test]
-fn every_released_vector_is_still_tested() {
+fn every_released_format_vector_is_still_in_the_current_vector_files() {
     let files = [
         (include_str!("../../released/617f1f0-causal.json"), include_str!("../../../causal/format/vectors.json")),
         (include_str!("../../released/617f1f0-crdt.json"), include_str!("../../../crdt/format/vectors.json")),

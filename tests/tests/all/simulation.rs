@@ -33,23 +33,23 @@ fn assert_caught(sabotage: Sabotage, plan: Plan) {
 }
 
 #[test]
-fn nothing_acknowledged_is_lost_and_nothing_removed_comes_back_with_three_nodes() {
+fn three_nodes_lose_no_acknowledged_write_and_revive_no_removed_value() {
     assert_safe(&Plan::default(), 0..60);
 }
 
 #[test]
-fn nothing_is_lost_while_nodes_commit_layouts_by_themselves() {
+fn no_write_is_lost_during_automatic_layout_commits() {
     assert_safe(&Plan { nodes: 4, join: true, automatic: true, ..Plan::default() }, 0..20);
 }
 
 #[test]
-fn nothing_is_lost_while_a_fourth_node_joins_and_an_old_owner_drops_out() {
+fn no_write_is_lost_while_a_fourth_node_joins_and_replaces_an_owner() {
     assert_safe(&Plan { join: true, ..Plan::default() }, 0..40);
 }
 
 #[test]
 #[ignore = "long: many seeds"]
-fn nothing_is_lost_that_only_stand_ins_hold_and_nothing_is_left_with_them() {
+fn no_write_held_only_by_stand_ins_is_lost_and_handoff_empties_them() {
     let plan = Plan { nodes: 5, ..Plan::default() };
     assert_safe(&plan, 0..40);
     assert!((0..20).map(|seed| run(seed, &plan).stood_in).sum::<u64>() > 20, "nobody stood in for anybody");
@@ -57,55 +57,55 @@ fn nothing_is_lost_that_only_stand_ins_hold_and_nothing_is_left_with_them() {
 
 #[test]
 #[ignore = "long: many seeds"]
-fn nothing_is_lost_while_a_copied_disk_runs_beside_its_original() {
+fn no_write_is_lost_while_a_cloned_node_runs_beside_its_original() {
     assert_safe(&Plan { copies: true, ..Plan::default() }, 0..60);
 }
 
 #[test]
 #[ignore = "long: many seeds"]
-fn nothing_is_lost_while_nodes_of_two_releases_run_side_by_side() {
+fn no_write_is_lost_in_a_cluster_of_mixed_releases() {
     assert_safe(&Plan { upgrades: true, nodes: 5, ..Plan::default() }, 0..30);
 }
 
 /// The limits are a thousandth of what they are: values, cells, keys' states and messages come near them.
 #[test]
 #[ignore = "long: many seeds"]
-fn nothing_is_lost_near_the_limits_of_lengths() {
+fn no_write_is_lost_near_the_size_limits() {
     assert_safe(&Plan { limits: true, calm_ms: 30_000, ..Plan::default() }, 0..15);
 }
 
 #[test]
-fn no_count_is_lost_when_one_that_stands_in_is_cut_off_while_it_hands_over() {
+fn no_increment_is_lost_when_a_netsplit_interrupts_handoff() {
     let plan = Plan { scene: Some(Scene::Relapse), nodes: 5, troubled_ms: 20_000, ..Plan::default() };
     let counted = (0..20).map(|seed| run_counting(seed, &plan)).inspect(|outcome| assert_eq!(outcome.violation, None));
     assert!(counted.map(|outcome| outcome.stood_in).sum::<u64>() > 20, "nobody stood in for anybody");
 }
 
 #[test]
-fn a_record_that_vanishes_from_one_disk_is_written_anew_everywhere() {
+fn record_lost_from_one_disk_is_repaired_on_all_owners() {
     assert_safe(&Plan { rot: true, ..Plan::default() }, 0..30);
 }
 
 #[test]
 #[ignore = "long: many seeds"]
-fn nothing_is_lost_while_operators_commit_layouts_on_both_sides_of_cuts() {
+fn no_write_is_lost_when_layouts_are_committed_on_both_sides_of_a_netsplit() {
     assert_safe(&Plan { layouts: true, nodes: 5, ..Plan::default() }, 0..30);
 }
 
 #[test]
-fn nothing_is_lost_when_the_power_fails_right_after_owners_were_handed_what_they_missed() {
+fn no_write_is_lost_when_owners_lose_power_right_after_handoff() {
     assert_safe(&Plan { scene: Some(Scene::Handover), nodes: 5, ..Plan::default() }, 0..20);
 }
 
 #[test]
-fn nothing_comes_back_when_an_owner_that_left_and_returned_is_answered_late() {
+fn late_reply_to_an_owner_that_left_and_returned_revives_no_removed_value() {
     assert_safe(&Plan { scene: Some(Scene::Bridge), ..Plan::default() }, 0..30);
 }
 
 /// A fault that never strikes tests nothing.
 #[test]
 #[ignore = "long: many seeds"]
-fn every_fault_strikes_and_majorities_are_compared() {
+fn simulator_injects_every_fault_and_checks_majority_reads() {
     let (mut struck, mut compared) = (std::collections::BTreeMap::<Fault, u64>::new(), 0);
     let plans = [
         Plan { rot: true, ..Plan::default() },
@@ -132,32 +132,32 @@ fn a_seed_replays_exactly() {
 }
 
 #[test]
-fn a_restart_under_the_old_incarnation_is_caught() {
+fn oracle_catches_a_restart_under_the_old_incarnation() {
     assert_caught(Sabotage::SameIncarnation, Plan::default());
 }
 
 #[test]
-fn a_clock_newer_than_the_cells_is_caught() {
+fn oracle_catches_a_clock_stored_without_its_cells() {
     assert_caught(Sabotage::ClockWithoutCells, Plan::default());
 }
 
 #[test]
-fn a_delta_that_does_not_carry_its_past_is_caught() {
+fn oracle_catches_a_delta_without_its_causal_context() {
     assert_caught(Sabotage::DeltaWithoutPast, Plan::default());
 }
 
 #[test]
-fn an_answer_before_the_flush_is_caught() {
+fn oracle_catches_an_acknowledgement_before_the_flush() {
     assert_caught(Sabotage::AnswerUnflushed, Plan::default());
 }
 
 #[test]
-fn a_replica_that_lets_go_before_others_have_everything_is_caught() {
+fn oracle_catches_a_copy_dropped_before_other_owners_have_it() {
     assert_caught(Sabotage::LyingClocks, Plan { join: true, ..Plan::default() });
 }
 
 #[test]
-fn last_writer_wins_is_caught_losing_acknowledged_writes() {
+fn oracle_catches_last_writer_wins_losing_acknowledged_writes() {
     let verdict = (0..20).find_map(run_last_writer_wins).expect("it loses writes");
     assert!(verdict.contains("lost"), "{verdict}");
 }
@@ -174,7 +174,7 @@ fn zones_keep_every_invariant_with_local_requests() {
 
 #[test]
 #[ignore = "long: a hundred nodes"]
-fn an_idle_node_of_a_hundred_talks_only_to_the_peers_that_share_its_partitions() {
+fn idle_node_in_a_cluster_of_100_gossips_only_with_neighbours_and_detects_failures() {
     let mut cluster = simulator::traffic::Idle::new(100);
     let traffic = cluster.measure(5);
     // Four heartbeats a second to each and to two more, and the failure detector's probes.

@@ -160,7 +160,7 @@ fn upward(rows: &[&str], parent: &[&str], module: &[&str], text: &str, lib: &str
 }
 
 #[test]
-fn no_import_points_upward() {
+fn no_module_imports_from_its_own_or_a_higher_layer() {
     let mut faults = Vec::new();
     for (folder, rows) in LAYERS {
         let parent: Vec<&str> = folder.split('/').collect();
@@ -177,7 +177,7 @@ fn no_import_points_upward() {
 }
 
 #[test]
-fn an_upward_import_is_found_in_every_form() {
+fn layer_check_detects_every_form_of_upward_import() {
     let found =
         |text| upward(&["top", "side own", "low"], &[], &["own", "file"], text, "\npub use top::{Thing};").len();
     let upward = [
@@ -215,7 +215,7 @@ fn a_doc_comment_opens_with_its_subject() {
 }
 
 #[test]
-fn every_link_in_the_docs_leads_somewhere() {
+fn every_relative_link_in_the_docs_resolves() {
     let anchor = |heading: &str| {
         let heading = heading.trim_start_matches('#').trim().to_lowercase().replace(' ', "-");
         heading.replace(|c: char| !c.is_alphanumeric() && c != '-' && c != '_', "")

@@ -166,7 +166,7 @@ mod tests {
     use super::parse_integer;
 
     #[test]
-    fn only_the_canonical_form_of_an_integer_is_one() {
+    fn parse_integer_accepts_only_the_canonical_form() {
         assert_eq!(parse_integer(b"-9223372036854775808"), Some(i64::MIN));
         assert_eq!(parse_integer(b"0"), Some(0));
         for not in ["", "-", "+1", "01", "-0", " 1", "1 ", "9223372036854775808", "1.0"] {

@@ -215,7 +215,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn one_read_in_twenty_may_ask_others_and_the_rest_later() {
+    fn hedges_beyond_the_budget_are_postponed_but_all_fire_eventually() {
         let mut hedges = Hedges { budget: 0, ..Hedges::default() };
         (0..10_000).for_each(|n| hedges.start(Ticket(n), 0));
         let due_ms = hedges.next_ms().expect("they wait");
@@ -228,7 +228,7 @@ mod tests {
     }
 
     #[test]
-    fn the_time_it_waits_is_what_nineteen_of_twenty_reads_take() {
+    fn hedge_delay_converges_on_p95_read_latency() {
         let mut hedges = Hedges::default();
         for n in 0..20_000_u64 {
             hedges.learn(if n % 40 == 0 { 300 } else { n % 20 });

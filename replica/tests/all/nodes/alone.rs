@@ -14,7 +14,7 @@ fn write(value: &str) -> replica::Request {
 }
 
 #[test]
-fn it_answers_at_once_what_it_would_answer_as_anybody() {
+fn single_node_fast_read_matches_the_normal_read_path() {
     let mut one = Nodes::new(1, Settings::default());
     one.ask(0, write("v"));
     let at_once = one.read_alone(0, &read()).expect("nobody else need be asked");
@@ -25,7 +25,7 @@ fn it_answers_at_once_what_it_would_answer_as_anybody() {
 
 /// Whoever has read a value must find it after a power loss.
 #[test]
-fn what_is_not_on_disk_yet_is_waited_for() {
+fn single_node_fast_read_declines_until_the_write_is_flushed() {
     let mut one = Nodes::new(1, Settings::default());
     one.hold_flushes();
     assert!(one.ask(0, write("v")).is_empty());
@@ -35,7 +35,7 @@ fn what_is_not_on_disk_yet_is_waited_for() {
 }
 
 #[test]
-fn with_other_owners_or_for_more_nodes_than_there_are_it_is_a_request_like_any_other() {
+fn fast_read_declines_writes_multiple_owners_and_unreachable_quorums() {
     let mut two = Nodes::new(2, Settings::default());
     two.ask(0, write("v"));
     assert_eq!(two.read_alone(0, &read()), None);

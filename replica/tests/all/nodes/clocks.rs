@@ -21,7 +21,7 @@ fn written(nodes: &mut Nodes, at: usize) -> (NodeId, u64) {
 
 /// Once a fast clock is corrected, its node's later writes must not win by their future timestamps.
 #[test]
-fn once_a_clock_is_set_nothing_more_is_dated_ahead() {
+fn writes_get_no_future_timestamps_once_a_fast_clock_is_corrected() {
     let mut nodes = Nodes::new(3, Settings::default());
     let first = nodes.id(0);
     nodes.set_clock(0, HOUR_MS);
@@ -32,7 +32,7 @@ fn once_a_clock_is_set_nothing_more_is_dated_ahead() {
 
 /// Refusing it would leave it with one node, which may be gone tomorrow.
 #[test]
-fn what_was_written_by_a_wrong_clock_is_kept_like_all_else_and_replaced_by_who_has_seen_it() {
+fn write_with_a_future_timestamp_is_replicated_and_replaced_by_a_later_write() {
     let mut nodes = Nodes::new(3, Settings::default());
     nodes.set_clock(0, HOUR_MS);
     nodes.up(&[0]);
@@ -57,7 +57,7 @@ fn years_of(node: NodeId) -> Context {
 
 /// Taken, it would replace whatever that node writes there for years, however often it starts.
 #[test]
-fn who_says_to_have_seen_what_a_third_node_is_yet_to_write_changes_nothing() {
+fn delta_claiming_far_future_dots_of_a_third_node_is_ignored() {
     let mut nodes = Nodes::new(3, Settings::default());
     let set = request("k", Operation::Write(Write::Set(b"v".to_vec())));
     let (_, honest) = nodes.handle(0, Event::Client(RequestId(1), set)).remove(0);
@@ -71,7 +71,7 @@ fn who_says_to_have_seen_what_a_third_node_is_yet_to_write_changes_nothing() {
 }
 
 #[test]
-fn nor_does_a_client_that_says_so_wherever_it_asks() {
+fn client_context_with_far_future_dots_of_a_third_node_is_refused() {
     let mut nodes = Nodes::new(3, Settings::default());
     let observed = Observed { context: years_of(nodes.id(2)), seen: Vec::new() };
     let remove = request("k", Operation::Write(Write::RemoveObserved(CellId::value(), observed.into())));
@@ -82,7 +82,7 @@ fn nor_does_a_client_that_says_so_wherever_it_asks() {
 }
 
 #[test]
-fn a_run_that_began_by_a_wrong_clock_is_believed_once_the_member_list_has_it() {
+fn far_future_incarnation_is_accepted_once_the_member_list_has_it() {
     let mut nodes = Nodes::new(3, Settings::default());
     nodes.restart_as(0, Incarnation(100_000_000));
     assert_eq!(written(&mut nodes, 0).0, nodes.id(0));

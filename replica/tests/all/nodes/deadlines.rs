@@ -43,7 +43,7 @@ fn value(nodes: &mut Nodes, at: usize, key: &str) -> Option<String> {
 }
 
 #[test]
-fn a_key_that_has_ended_is_hidden_at_once_and_gone_after_a_round() {
+fn expired_key_is_hidden_and_then_removed_from_every_owner() {
     let mut nodes = nodes();
     write(&mut nodes, 0, "k", Write::Set(b"v".to_vec()));
     write(&mut nodes, 1, "k", deadline(START_MS + 3_000));
@@ -60,7 +60,7 @@ fn a_key_that_has_ended_is_hidden_at_once_and_gone_after_a_round() {
 
 /// Many keys with one expiry time are removed over several rounds, so that clients do not stall.
 #[test]
-fn keys_that_end_together_are_removed_a_few_at_a_time() {
+fn keys_that_expire_together_are_removed_in_small_batches() {
     let mut one = Nodes::new(1, Settings::default());
     for n in 0..100 {
         write(&mut one, 0, &format!("k{n}"), Write::Set(b"v".to_vec()));
@@ -78,7 +78,7 @@ fn keys_that_end_together_are_removed_a_few_at_a_time() {
 }
 
 #[test]
-fn a_sweep_spares_a_key_that_the_same_event_has_written_anew() {
+fn expiry_sweep_spares_a_key_rewritten_in_the_same_event() {
     let mut one = Nodes::new(1, Settings::default());
     for n in 0..40 {
         write(&mut one, 0, &format!("k{n}"), Write::Set(b"old".to_vec()));
@@ -96,7 +96,7 @@ fn a_sweep_spares_a_key_that_the_same_event_has_written_anew() {
 
 /// TTLs use the wall clock. The hybrid clock follows other nodes, and a fast one would expire keys early.
 #[test]
-fn a_fast_clock_elsewhere_ends_nothing_here() {
+fn fast_clock_on_a_peer_does_not_expire_keys_early() {
     let mut nodes = nodes();
     write(&mut nodes, 0, "k", Write::Increment(CellId::value(), 5));
     write(&mut nodes, 0, "k", deadline(START_MS + 40_000));
@@ -115,7 +115,7 @@ fn a_fast_clock_elsewhere_ends_nothing_here() {
 
 /// One owner is away, and a client of its has given the key more time: whoever removed it meanwhile would have lost it.
 #[test]
-fn nobody_removes_what_has_ended_while_an_owner_is_away_who_may_know_of_more_time() {
+fn expired_key_is_kept_while_an_absent_owner_may_have_extended_its_ttl() {
     let mut nodes = nodes();
     write(&mut nodes, 0, "k", Write::Set(b"v".to_vec()));
     write(&mut nodes, 0, "k", deadline(START_MS + 3_000));
@@ -143,7 +143,7 @@ fn after_the_grace_period_only_a_majority_removes_expired_keys() {
 }
 
 #[test]
-fn whoever_lets_a_key_stay_wins_over_a_deadline_set_at_once() {
+fn persist_wins_over_a_concurrent_expire() {
     let mut nodes = nodes();
     write(&mut nodes, 0, "k", Write::Set(b"v".to_vec()));
     write(&mut nodes, 0, "k", deadline(START_MS + 60_000));
@@ -160,7 +160,7 @@ fn whoever_lets_a_key_stay_wins_over_a_deadline_set_at_once() {
 }
 
 #[test]
-fn a_write_to_what_has_ended_begins_anew_also_while_nobody_may_remove_it() {
+fn write_to_an_expired_but_unremoved_key_starts_from_empty_without_a_ttl() {
     let mut nodes = nodes();
     write(&mut nodes, 0, "n", Write::Increment(CellId::value(), 41));
     write(&mut nodes, 0, "n", deadline(START_MS + 1_000));
@@ -174,7 +174,7 @@ fn a_write_to_what_has_ended_begins_anew_also_while_nobody_may_remove_it() {
 }
 
 #[test]
-fn a_deadline_goes_with_the_last_cell_of_its_key_and_alone_makes_none() {
+fn ttl_is_dropped_with_the_last_cell_and_does_not_create_a_key() {
     let mut nodes = nodes();
     write(&mut nodes, 0, "s", deadline(START_MS + 60_000));
     assert!(nodes.contents(0).cells.is_empty());

@@ -18,7 +18,7 @@ fn missing(nodes: &mut Nodes) -> u64 {
 /// Clocks are reported once they are synced. Writes that only wait for that sync must not count as missing in `dotted
 /// status`.
 #[test]
-fn owners_that_sync_once_a_second_lack_nothing_however_much_is_written() {
+fn writes_waiting_for_a_periodic_flush_are_not_reported_as_missing() {
     let mut nodes = Nodes::new(3, Settings { durability: Durability::Applied, ..Settings::default() });
     nodes.hold_flushes();
     for tick in 0..200 {
@@ -30,7 +30,7 @@ fn owners_that_sync_once_a_second_lack_nothing_however_much_is_written() {
 }
 
 #[test]
-fn what_one_lacks_that_is_taken_for_there_counts_after_some_seconds() {
+fn write_lost_on_the_way_to_a_live_owner_is_reported_missing_after_some_seconds() {
     let mut nodes = Nodes::new(3, Settings::default());
     nodes.up_unseen(&[0, 1]);
     write(&mut nodes);
@@ -39,7 +39,7 @@ fn what_one_lacks_that_is_taken_for_there_counts_after_some_seconds() {
 }
 
 #[test]
-fn what_one_has_missed_while_it_was_away_counts_until_it_has_it() {
+fn writes_missed_by_a_down_owner_are_still_reported_missing_when_it_returns() {
     let mut nodes = Nodes::new(3, Settings::default());
     nodes.up(&[0, 1]);
     write(&mut nodes);

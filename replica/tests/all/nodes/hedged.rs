@@ -24,7 +24,7 @@ fn found(answers: &[(replica::RequestId, Answer)]) -> bool {
 }
 
 #[test]
-fn it_asks_no_more_than_must_answer() {
+fn read_contacts_only_as_many_owners_as_the_quorum_needs() {
     let mut three = written();
     let before = three.sent();
     assert!(found(&three.ask(0, read())));
@@ -37,7 +37,7 @@ fn it_asks_no_more_than_must_answer() {
 }
 
 #[test]
-fn one_that_takes_long_is_helped_out_and_asked_last_until_it_is_heard() {
+fn slow_owner_triggers_a_hedged_read_and_is_avoided_until_it_responds() {
     let mut three = written();
     assert!(found(&three.ask(0, read())));
     assert_eq!(three.take_hedges(0), HedgeCount { reads: 1, hedged: 0 });
@@ -59,7 +59,7 @@ fn one_that_takes_long_is_helped_out_and_asked_last_until_it_is_heard() {
 
 /// A node that does not own the key must not wait for a stalled coordinator.
 #[test]
-fn whoever_is_asked_helps_himself_when_one_stands_still() {
+fn read_via_any_node_succeeds_while_any_one_other_node_is_stalled() {
     for silent in 0..4 {
         for asked in (0..4).filter(|asked| *asked != silent) {
             let mut four = Nodes::new(4, Settings::default());
@@ -76,7 +76,7 @@ fn whoever_is_asked_helps_himself_when_one_stands_still() {
 
 /// What answers that it cannot, and what is seen to be gone, is not waited for.
 #[test]
-fn one_that_cannot_answer_is_replaced_at_once() {
+fn pending_read_switches_to_another_owner_when_its_peer_is_marked_down() {
     let mut three = written();
     three.up_unseen(&[0, 2]);
     assert!(three.ask(0, read()).is_empty());
@@ -86,7 +86,7 @@ fn one_that_cannot_answer_is_replaced_at_once() {
 
 /// What only one owner has is brought to another first, and is safe there: only then is it told.
 #[test]
-fn with_write_back_what_is_read_is_with_as_many_as_must_answer() {
+fn write_back_read_answers_only_after_a_quorum_has_flushed_the_value() {
     for write_back in [false, true] {
         let mut three = written();
         three.up_unseen(&[0]);
@@ -106,7 +106,7 @@ fn with_write_back_what_is_read_is_with_as_many_as_must_answer() {
 /// In a pipeline of `SET k 0`, `GET k`, .. `SET k 49`, the first `GET` must not return a later value from the other
 /// owner.
 #[test]
-fn a_read_does_not_see_what_its_own_coordinator_wrote_after_it() {
+fn read_does_not_see_a_later_write_of_its_own_coordinator() {
     let mut three = written();
     let shown = |answers: &[(replica::RequestId, Answer)]| match answers {
         [(_, Answer::Found(found))] => {
@@ -134,7 +134,7 @@ fn a_read_does_not_see_what_its_own_coordinator_wrote_after_it() {
 
 /// Two owners are asked by being passed through: the one that passes a read on says what it has itself.
 #[test]
-fn a_read_that_an_owner_passes_on_asks_nobody_else_if_both_have_the_same() {
+fn read_forwarded_by_an_owner_with_a_matching_digest_needs_no_fetch() {
     let mut three = written();
     let before = three.sent();
     let answers = three.ask(2, read());
@@ -155,7 +155,7 @@ fn a_read_that_an_owner_passes_on_asks_nobody_else_if_both_have_the_same() {
 }
 
 #[test]
-fn what_an_owner_says_that_has_something_else_counts_for_nothing() {
+fn forwarding_owner_with_a_different_digest_does_not_count_in_the_read_quorum() {
     let mut three = written();
     let from = three.id(2);
     for (read, digest, asks) in [(read(), 4711, 1), (Request { quorum: Quorum::of(1), ..read() }, 4711, 0)] {
@@ -167,7 +167,7 @@ fn what_an_owner_says_that_has_something_else_counts_for_nothing() {
 
 /// Reads of a large value must not each hold a copy while they wait for other owners.
 #[test]
-fn what_a_read_holds_while_it_waits_is_weighed() {
+fn pending_read_is_charged_to_the_read_budget_until_it_times_out() {
     let mut nodes = Nodes::new(3, Settings::default());
     nodes.ask(0, request("k", replica::Operation::Write(replica::Write::Set(vec![7; 100_000]))));
     assert_eq!(nodes.scales.bytes(), 0);

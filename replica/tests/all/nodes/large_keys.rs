@@ -73,7 +73,7 @@ fn changed(answers: Vec<(replica::RequestId, Answer)>) -> Vec<u64> {
 }
 
 #[test]
-fn writes_wait_for_a_job_in_order_and_a_lone_read_does_not() {
+fn writes_queue_in_order_behind_a_job_while_a_single_node_read_passes_it() {
     let mut nodes = with_a_job();
     let result = nodes.run_job(0).unwrap();
     assert_eq!(nodes.ask(0, write("set", Write::Remove(CellKind::Member, members(98..103)))), []);
@@ -86,7 +86,7 @@ fn writes_wait_for_a_job_in_order_and_a_lone_read_does_not() {
 }
 
 #[test]
-fn a_job_of_an_earlier_incarnation_is_discarded_and_its_write_is_done_once() {
+fn job_from_an_earlier_incarnation_is_discarded_and_its_write_applies_once() {
     let mut nodes = with_a_job();
     let result = nodes.run_job(0).unwrap();
     nodes.restart(0);

@@ -109,7 +109,7 @@ fn assert_is_right(nodes: &mut Nodes, at: usize) {
 }
 
 #[test]
-fn an_order_follows_whatever_happens_to_its_cells() {
+fn rank_index_matches_the_cells_after_every_kind_of_write() {
     let mut nodes = filled(3);
     assert_is_right(&mut nodes, 0);
     for n in 0..60 {
@@ -134,7 +134,7 @@ fn an_order_follows_whatever_happens_to_its_cells() {
 
 /// An order made of what a call has written, which then fails, would be kept.
 #[test]
-fn an_order_made_within_a_call_that_fails_is_not_kept() {
+fn rank_index_built_inside_a_failed_call_is_discarded() {
     let mut nodes = filled(3);
     assert!(matches!(write(&mut nodes, 0, Write::Call("".into())), Some(Answer::Failed(_))));
     assert_is_right(&mut nodes, 0);
@@ -142,7 +142,7 @@ fn an_order_made_within_a_call_that_fails_is_not_kept() {
 
 /// Where a damaged cell stood cannot be told any more.
 #[test]
-fn an_order_is_made_anew_when_a_damaged_cell_is_written() {
+fn rank_index_is_rebuilt_when_a_damaged_cell_is_overwritten() {
     let mut nodes = filled(3);
     nodes.up(&[1, 2]);
     assert_is_right(&mut nodes, 1);
@@ -157,7 +157,7 @@ fn an_order_is_made_anew_when_a_damaged_cell_is_written() {
 
 /// A cell that is lost on one disk stood in the order still when it was healed with another score.
 #[test]
-fn an_order_is_made_anew_when_a_lost_cell_is_healed() {
+fn rank_index_is_rebuilt_when_a_lost_cell_is_repaired() {
     let mut nodes = filled(3);
     assert_is_right(&mut nodes, 0);
     assert!(nodes.tamper(0, b'C', b"m7", None) > 0);
@@ -170,7 +170,7 @@ fn an_order_is_made_anew_when_a_lost_cell_is_healed() {
 }
 
 #[test]
-fn what_two_sides_have_written_is_said_of_together() {
+fn rank_queries_include_writes_from_both_sides_of_a_healed_netsplit() {
     let mut nodes = filled(3);
     assert_is_right(&mut nodes, 0);
     nodes.up(&[0]);
@@ -195,7 +195,7 @@ fn what_two_sides_have_written_is_said_of_together() {
 
 /// One that stands in has not what the other has that stands in, and joins it only to say something of it.
 #[test]
-fn stand_ins_do_not_answer_with_their_part_of_a_collection() {
+fn stand_ins_do_not_answer_a_query_from_a_partial_collection() {
     let mut nodes = nodes(5);
     nodes.up(&[3]);
     put(&mut nodes, 3, 1, 10);
@@ -213,7 +213,7 @@ fn stand_ins_do_not_answer_with_their_part_of_a_collection() {
 
 /// What was said was lost where a key's time was over.
 #[test]
-fn something_is_said_of_what_has_ended() {
+fn read_only_call_on_an_expired_key_still_returns_its_reply() {
     let mut nodes = filled(3);
     let deadline = vec![(ByteString(Vec::new()), ByteString(b"5".to_vec()))];
     write(&mut nodes, 0, Write::Put(CellKind::Deadline, deadline));
@@ -224,7 +224,7 @@ fn something_is_said_of_what_has_ended() {
 
 /// New elements are put without being looked for before.
 #[test]
-fn an_order_has_what_was_pushed() {
+fn rank_index_includes_newly_pushed_list_elements() {
     let mut nodes = nodes(3);
     for _ in 0..MANY + 10 {
         assert!(matches!(write(&mut nodes, 0, Write::Call("push".into())), Some(Answer::Written(_))));
@@ -236,7 +236,7 @@ fn an_order_has_what_was_pushed() {
 }
 
 #[test]
-fn what_looks_changes_nothing() {
+fn read_only_call_that_writes_is_refused_and_changes_nothing() {
     let mut nodes = filled(3);
     let before = nodes.contents(0);
     let answers = nodes.ask(0, request("z", Operation::Read(Read::Call("write".into()))));
@@ -246,7 +246,7 @@ fn what_looks_changes_nothing() {
 
 /// Elements of a list far from both ends were walked to, one by one.
 #[test]
-fn the_middle_of_a_long_list_is_the_same_wherever_it_is_read_from() {
+fn slice_from_the_middle_of_a_long_list_is_the_same_at_every_node() {
     let mut nodes = nodes(3);
     let name = |n: usize| ByteString(format!("{n:05}").into_bytes());
     let items = (0..2_000).map(|n| (name(n), name(n))).collect();

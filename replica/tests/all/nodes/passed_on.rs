@@ -54,7 +54,7 @@ fn with_a_first_owner_that_is_filled(count: u128) -> Nodes {
 
 /// A node that has just returned must not grant a lock that was taken while it was away.
 #[test]
-fn one_that_is_being_filled_leaves_writes_to_the_next_owner() {
+fn bootstrapping_owner_forwards_writes_to_the_next_owner() {
     let mut nodes = with_a_first_owner_that_is_filled(4);
     for at in 0..4 {
         let answers = nodes.ask(at, set("w"));
@@ -66,7 +66,7 @@ fn one_that_is_being_filled_leaves_writes_to_the_next_owner() {
 }
 
 #[test]
-fn a_walk_that_is_passed_on_misses_nothing() {
+fn key_count_is_complete_while_the_first_owner_is_bootstrapping() {
     let mut nodes = with_a_first_owner_that_is_filled(4);
     let answers = nodes.ask(3, request("", Operation::Count));
     assert!(matches!(answers[..], [(_, Answer::Count(1, _))]), "{answers:?}");
@@ -75,7 +75,7 @@ fn a_walk_that_is_passed_on_misses_nothing() {
 /// One flipped bit on the disk of the first owner, and the key could neither be read nor written, though two others had
 /// it.
 #[test]
-fn a_record_that_one_owner_cannot_read_is_read_and_written_by_the_next() {
+fn next_owner_serves_reads_and_writes_of_a_record_damaged_at_the_coordinator() {
     let mut nodes = Nodes::new(3, Settings::default());
     nodes.ask(0, set("v"));
     for at in 0..3 {
@@ -88,7 +88,7 @@ fn a_record_that_one_owner_cannot_read_is_read_and_written_by_the_next() {
 }
 
 #[test]
-fn a_read_that_waits_for_a_node_that_stalls_is_carried_out_by_the_one_that_was_asked() {
+fn forwarding_owner_takes_over_a_read_when_the_coordinator_stalls() {
     let mut nodes = Nodes::new(3, Settings::default());
     nodes.ask(0, set("v"));
     nodes.up_unseen(&[1, 2]);
@@ -105,7 +105,7 @@ fn a_read_that_waits_for_a_node_that_stalls_is_carried_out_by_the_one_that_was_a
 /// A forwarded `GET` in a pipeline must not see the `SET` behind it, even if the other owner has it by the time it is
 /// asked.
 #[test]
-fn a_read_in_place_of_a_node_that_stalls_does_not_see_what_was_written_behind_it() {
+fn read_taken_over_from_a_stalled_coordinator_does_not_see_later_pipelined_writes() {
     let mut nodes = Nodes::new(3, Settings::default());
     nodes.ask(0, set("v"));
     nodes.up_unseen(&[1, 2]);
@@ -126,7 +126,7 @@ fn a_read_in_place_of_a_node_that_stalls_does_not_see_what_was_written_behind_it
 
 /// A read whose coordinator was gone began anew, with all the time that a request has.
 #[test]
-fn who_is_asked_in_the_place_of_another_has_the_time_that_is_left() {
+fn retried_read_keeps_its_original_timeout() {
     let mut nodes = Nodes::new(4, Settings::default());
     nodes.ask(0, set("v"));
     nodes.up_unseen(&[3]);
@@ -141,7 +141,7 @@ fn who_is_asked_in_the_place_of_another_has_the_time_that_is_left() {
 
 /// An owner that passes a write on counts itself who holds it: the coordinator's word, and the third's.
 #[test]
-fn a_write_that_an_owner_passes_on_takes_five_messages_or_four() {
+fn write_forwarded_by_an_owner_takes_five_messages_or_four_without_a_flush() {
     for (durability, messages) in [(Durability::Flushed, 5), (Durability::Applied, 4)] {
         let mut nodes = Nodes::new(3, Settings { durability, ..Settings::default() });
         let before = nodes.sent();
@@ -155,7 +155,7 @@ fn a_write_that_an_owner_passes_on_takes_five_messages_or_four() {
 
 /// Killing one of three nodes must not fail writes that both others hold.
 #[test]
-fn a_write_whose_coordinator_is_gone_is_answered_if_two_others_hold_it() {
+fn forwarded_write_succeeds_after_its_coordinator_dies_if_two_other_owners_hold_it() {
     let mut nodes = Nodes::new(3, Settings::default());
     let passed_on = nodes.handle(2, Event::Client(RequestId(7), set("v")));
     let [(_, request)] = &passed_on[..] else { panic!("it is passed on: {passed_on:?}") };
@@ -175,7 +175,7 @@ fn a_write_whose_coordinator_is_gone_is_answered_if_two_others_hold_it() {
 
 /// During a rolling restart, a write that the stopping node is about to answer must not fail.
 #[test]
-fn a_write_whose_coordinator_ends_is_answered_by_it() {
+fn forwarded_write_is_still_answered_by_a_coordinator_that_is_shutting_down() {
     let mut nodes = Nodes::new(3, Settings::default());
     let passed_on = nodes.handle(2, Event::Client(RequestId(7), set("v")));
     let answers = nodes.answers_of(|nodes| {
@@ -188,7 +188,7 @@ fn a_write_whose_coordinator_ends_is_answered_by_it() {
 
 /// Whoever coordinates now may not know of that write yet, and its client has sent more before and behind it.
 #[test]
-fn commands_around_a_write_whose_coordinator_ends_keep_their_order() {
+fn pipelined_commands_keep_their_order_when_the_coordinator_shuts_down() {
     for is_answered in [true, false] {
         let mut nodes = Nodes::new(3, Settings::default());
         nodes.ask(2, set("before"));
@@ -222,7 +222,7 @@ fn commands_around_a_write_whose_coordinator_ends_keep_their_order() {
 
 /// A node that resumes after a stall must not retry an earlier write over a later one.
 #[test]
-fn a_write_that_is_repeated_late_comes_before_what_waited_for_it() {
+fn write_retried_after_a_stall_does_not_overwrite_a_later_queued_write() {
     let mut nodes = Nodes::new(3, Settings { repeats_writes: RetryPolicy::IfGone, ..Settings::default() });
     let increment = request("n", Operation::Write(Write::Increment(CellId::value(), 1)));
     let _lost = nodes.handle(2, Event::Client(RequestId(6), set("first")));
@@ -237,7 +237,7 @@ fn a_write_that_is_repeated_late_comes_before_what_waited_for_it() {
 
 /// A forwarded read must be retried if its coordinator exits.
 #[test]
-fn a_read_that_was_passed_on_twice_is_asked_of_another_if_the_last_one_is_gone() {
+fn twice_forwarded_read_is_retried_when_the_last_hop_is_marked_down() {
     let mut nodes = Nodes::new(4, Settings::default());
     nodes.ask(0, set("v"));
     nodes.up(&[0]);
@@ -252,7 +252,7 @@ fn a_read_that_was_passed_on_twice_is_asked_of_another_if_the_last_one_is_gone()
 }
 
 #[test]
-fn a_write_whose_coordinator_is_gone_is_passed_on_again_where_that_is_wanted_and_can_be() {
+fn write_to_an_unreachable_coordinator_is_retried_only_if_idempotent_and_policy_allows() {
     let increment = || request("n", Operation::Write(Write::Increment(CellId::value(), 1)));
     for (repeats_writes, write, is_written) in [
         (RetryPolicy::IfGone, set("v"), true),
@@ -277,7 +277,7 @@ fn a_write_whose_coordinator_is_gone_is_passed_on_again_where_that_is_wanted_and
 }
 
 #[test]
-fn a_short_plain_write_goes_on_at_once_when_its_coordinator_has_ended() {
+fn short_idempotent_write_is_retried_at_once_when_its_coordinator_has_exited() {
     let increment = request("n", Operation::Write(Write::Increment(CellId::value(), 1)));
     for (repeats_writes, write, ended, goes_on) in [
         (RetryPolicy::IfEnded, set("v"), 0, true),
@@ -297,7 +297,7 @@ fn a_short_plain_write_goes_on_at_once_when_its_coordinator_has_ended() {
 }
 
 #[test]
-fn what_was_passed_on_to_a_node_that_has_ended_stays_in_its_order() {
+fn requests_forwarded_to_an_exited_node_are_retried_in_order() {
     for has_increment in [false, true] {
         let mut nodes = Nodes::new(3, Settings::default());
         let increment = has_increment.then(|| request("n", Operation::Write(Write::Increment(CellId::value(), 1))));
@@ -318,7 +318,7 @@ fn what_was_passed_on_to_a_node_that_has_ended_stays_in_its_order() {
 /// A delete that found nothing waits for its coordinator's disk. If that node is killed, a retry must not remove a
 /// later acknowledged write.
 #[test]
-fn a_write_is_not_repeated_once_a_later_one_has_been_carried_out() {
+fn write_is_not_retried_once_a_later_write_has_been_applied() {
     let mut nodes = Nodes::new(3, Settings::default());
     let removal = nodes.handle(2, Event::Client(RequestId(7), request("k", Operation::Write(Write::RemoveKey))));
     for (_, message) in removal {
@@ -332,7 +332,7 @@ fn a_write_is_not_repeated_once_a_later_one_has_been_carried_out() {
 }
 
 #[test]
-fn a_write_that_was_passed_on_again_in_vain_may_have_taken_effect() {
+fn failed_retry_of_a_write_reports_that_it_may_have_taken_effect() {
     let mut nodes = Nodes::new(3, Settings { repeats_writes: RetryPolicy::IfGone, ..Settings::default() });
     let strict = Request { quorum: Quorum { kind: replica::QuorumKind::Strict, ..Quorum::default() }, ..set("v") };
     let _lost = nodes.handle(2, Event::Client(RequestId(7), strict));
@@ -345,7 +345,7 @@ fn a_write_that_was_passed_on_again_in_vain_may_have_taken_effect() {
 
 /// A returning node must not coordinate a `DEL` of keys that it has not yet received: it would reply 0 and leave them.
 #[test]
-fn one_that_was_away_leaves_its_keys_to_the_next_owner_until_it_has_caught_up() {
+fn returning_owner_does_not_coordinate_until_it_has_caught_up() {
     let mut nodes = Nodes::new(3, Settings::default());
     nodes.up(&[1, 2]);
     nodes.ask(1, set("while it was away"));
@@ -370,7 +370,7 @@ fn one_that_was_away_leaves_its_keys_to_the_next_owner_until_it_has_caught_up() 
 /// A paused node sees nobody leave, but others have taken over. It must not decide a queued `SET lock .. NX` by its old
 /// data.
 #[test]
-fn one_that_stood_still_leaves_its_keys_to_the_next_owner_until_it_has_caught_up() {
+fn owner_resuming_from_a_pause_does_not_coordinate_until_it_has_caught_up() {
     let mut nodes = Nodes::new(3, Settings::default());
     nodes.up(&[1, 2]);
     nodes.ask(1, set("while it stood still"));
@@ -386,7 +386,7 @@ fn one_that_stood_still_leaves_its_keys_to_the_next_owner_until_it_has_caught_up
 
 /// Of two, the one that was up knows all there is; the other one has just started.
 #[test]
-fn one_of_two_that_went_on_alone_keeps_its_keys() {
+fn surviving_owner_of_two_keeps_coordinating_when_its_peer_restarts() {
     let mut nodes = Nodes::new(2, Settings::default());
     nodes.up(&[0]);
     nodes.ask(0, set("alone"));
@@ -398,7 +398,7 @@ fn one_of_two_that_went_on_alone_keeps_its_keys() {
 
 /// The other owner says nothing, and the read may wait for it much longer than what came behind it.
 #[test]
-fn what_waits_behind_a_read_waits_no_longer_than_it_may() {
+fn write_queued_behind_a_slow_read_fails_at_its_own_timeout() {
     let mut nodes = Nodes::new(3, Settings::default());
     nodes.ask(0, set("v"));
     nodes.up_unseen(&[1, 2]);
@@ -414,7 +414,7 @@ fn what_waits_behind_a_read_waits_no_longer_than_it_may() {
 
 /// A listing right after an acknowledged write must not be served by an owner that lacks the write.
 #[test]
-fn keys_are_counted_where_every_answered_write_is_known() {
+fn key_count_at_the_default_quorum_includes_every_acknowledged_write() {
     let mut nodes = Nodes::new(3, Settings::default());
     nodes.up_unseen(&[0, 2]);
     assert!(matches!(&nodes.ask(0, set("v"))[..], [(_, Answer::Written(_))]));
@@ -425,7 +425,7 @@ fn keys_are_counted_where_every_answered_write_is_known() {
 }
 
 #[test]
-fn the_receipt_of_a_scan_names_the_owner_that_has_looked_also_in_place_of_another() {
+fn scan_receipt_names_the_owner_that_served_it_even_after_a_fallback() {
     let mut nodes = Nodes::new(3, Settings::default());
     nodes.ask(0, request("cart", Operation::Write(Write::Set(b"milk".to_vec()))));
     let looked = |nodes: &mut Nodes| {

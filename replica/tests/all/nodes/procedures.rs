@@ -73,7 +73,7 @@ fn list(nodes: &mut Nodes, at: usize, read: Read) -> Vec<String> {
 }
 
 #[test]
-fn what_is_pushed_on_two_sides_is_all_there_in_each_sides_order() {
+fn pushes_on_both_sides_of_a_netsplit_all_survive_in_each_sides_order() {
     let mut nodes = nodes();
     call(&mut nodes, 0, "+first").expect("it is carried out");
     nodes.up(&[2]);
@@ -91,7 +91,7 @@ fn what_is_pushed_on_two_sides_is_all_there_in_each_sides_order() {
 
 /// Slices are read from the nearer end; where owners differ, from what they have together.
 #[test]
-fn a_slice_is_the_same_wherever_it_is_read_from_and_whoever_differs() {
+fn list_slice_is_the_same_at_every_node_even_with_a_stale_owner() {
     let mut nodes = nodes();
     for n in 0..10 {
         call(&mut nodes, 0, &format!("+{n}")).expect("it is carried out");
@@ -110,7 +110,7 @@ fn a_slice_is_the_same_wherever_it_is_read_from_and_whoever_differs() {
 }
 
 #[test]
-fn a_call_that_fails_changes_nothing_and_says_why() {
+fn failed_procedure_call_is_rolled_back_and_returns_its_error() {
     let mut nodes = nodes();
     call(&mut nodes, 1, "+only").expect("it is carried out");
     let before = nodes.contents(0);
@@ -123,7 +123,7 @@ fn a_call_that_fails_changes_nothing_and_says_why() {
 }
 
 #[test]
-fn without_procedures_no_call_is_understood() {
+fn call_fails_as_not_understood_when_no_procedures_are_installed() {
     let mut nodes = Nodes::new(3, Settings::default());
     assert_eq!(call(&mut nodes, 0, "+x"), Err(Failure::NotUnderstood));
 }

@@ -30,14 +30,14 @@ fn restarted(over_after_ms: u64) -> Nodes {
 }
 
 #[test]
-fn however_often_nodes_start_a_clock_has_one_stretch_for_each() {
+fn clock_compacts_to_one_interval_per_node_after_many_restarts() {
     let nodes = restarted(0);
     assert_eq!([0, 1, 2].map(|at| stretches(&nodes, at)), [3; 3]);
     assert!((1..3).all(|at| nodes.contents(at) == nodes.contents(0)) && !nodes.contents(0).cells.is_empty());
 }
 
 #[test]
-fn as_long_as_somebody_may_live_on_in_an_earlier_run_it_stands_apart() {
+fn old_incarnations_keep_separate_intervals_until_the_sealing_delay_passes() {
     let nodes = restarted(24 * 60 * 60 * 1_000);
     assert_eq!(stretches(&nodes, 0), 15);
     assert!(nodes.contents(0).clock.stretches().all(|(_, last)| last.actor.incarnation > Incarnation(0)));
@@ -46,7 +46,7 @@ fn as_long_as_somebody_may_live_on_in_an_earlier_run_it_stands_apart() {
 
 /// Nobody could say of the last run that it was over: what was lost of it stood as a gap in every clock, for ever.
 #[test]
-fn what_was_lost_of_a_node_that_was_replaced_leaves_no_gap() {
+fn lost_writes_of_a_replaced_node_leave_no_clock_gap_after_sealing() {
     let stretches_after = |over_after_ms| {
         let mut nodes = Nodes::new(4, Settings { over_after_ms, ..Settings::default() });
         write(&mut nodes, 0, "everybody has this");
@@ -76,7 +76,7 @@ fn what_was_lost_of_a_node_that_was_replaced_leaves_no_gap() {
 
 /// By then nobody logs anything of the earlier runs: it has to be told all there is.
 #[test]
-fn one_that_has_lost_its_disk_since_is_filled_again() {
+fn wiped_node_is_bootstrapped_after_old_incarnations_were_sealed() {
     let mut nodes = restarted(0);
     nodes.wipe(2);
     nodes.pass_time(100);
@@ -86,7 +86,7 @@ fn one_that_has_lost_its_disk_since_is_filled_again() {
 /// A removal of increments by several earlier runs waits until all of those are over. What was said of one was forgotten
 /// while the other was asked about, and the other way round, for ever.
 #[test]
-fn a_removal_of_what_two_earlier_runs_have_counted_goes_though_a_word_on_one_was_lost() {
+fn reset_of_a_counter_from_two_incarnations_is_purged_despite_a_lost_close_message() {
     let mut nodes = Nodes::new(3, Settings { over_after_ms: u64::MAX, ..Settings::default() });
     for _ in 0..2 {
         nodes.ask(0, request("n", Operation::Write(Write::IncrementBy(CellId::value(), 1.into()))));

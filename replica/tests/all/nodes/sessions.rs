@@ -29,7 +29,7 @@ fn found(answer: &Answer) -> (Vec<u8>, Context) {
 /// The node that took a session's write is gone; the one that coordinates in its place has not heard of it, a third
 /// has.
 #[test]
-fn a_node_that_lacks_something_asks_for_it_first() {
+fn coordinator_behind_a_session_fetches_the_missing_writes_before_answering() {
     let mut three = Nodes::new(3, Settings::default());
     three.ask(0, write(&Context::new(), "old"));
     three.up_unseen(&[0, 2]);
@@ -54,7 +54,7 @@ fn a_node_that_lacks_something_asks_for_it_first() {
 }
 
 #[test]
-fn what_nobody_has_who_answers_is_waited_for_and_then_said_to_be_missing() {
+fn session_read_waits_then_fails_as_behind_if_no_reachable_node_has_the_write() {
     let mut three = Nodes::new(3, Settings::default());
     three.up_unseen(&[0]);
     let [(_, Answer::Written(written))] = &three.ask(0, write(&Context::new(), "new"))[..] else { panic!("written") };
@@ -73,7 +73,7 @@ fn what_nobody_has_who_answers_is_waited_for_and_then_said_to_be_missing() {
 
 /// Read repair puts a cell ahead of the clock. A session that reads it must not get the old value from the next node.
 #[test]
-fn what_a_read_has_brought_to_a_node_is_counted_there() {
+fn session_covers_a_value_that_arrived_by_read_repair() {
     let mut three = Nodes::new(3, Settings::default());
     three.ask(0, write(&Context::new(), "old"));
     three.up_unseen(&[0]);
@@ -94,7 +94,7 @@ fn what_a_read_has_brought_to_a_node_is_counted_there() {
 
 /// A removal leaves no dot that lives: what was read as gone must stay gone.
 #[test]
-fn what_was_seen_to_be_gone_does_not_come_back() {
+fn session_that_saw_a_delete_does_not_read_the_old_value_at_another_node() {
     let mut three = Nodes::new(3, Settings::default());
     three.ask(0, write(&Context::new(), "old"));
     three.up_unseen(&[0, 2]);
@@ -111,7 +111,7 @@ fn what_was_seen_to_be_gone_does_not_come_back() {
 /// Read repair must remember what it replaces. Otherwise a third node brings the old value back as a sibling of its
 /// successor.
 #[test]
-fn what_was_replaced_where_a_read_found_it_is_no_sibling() {
+fn value_replaced_by_read_repair_does_not_return_as_a_sibling() {
     for read in [Read::Cells(vec![CellId::value()]), Read::All] {
         let mut three = Nodes::new(3, Settings::default());
         three.up(&[1, 2]);

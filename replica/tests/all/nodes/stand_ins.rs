@@ -31,7 +31,7 @@ fn shown(nodes: &Nodes, at: usize, key: &str) -> Option<String> {
 }
 
 #[test]
-fn a_write_that_no_owner_hears_of_is_kept_by_others_and_handed_over_when_they_are_back() {
+fn write_with_no_reachable_owner_is_kept_by_stand_ins_and_handed_off_later() {
     let mut nodes = five();
     nodes.up(&[3, 4]);
     let write = request("cart", Operation::Write(Write::Set(b"milk".to_vec())));
@@ -51,7 +51,7 @@ fn a_write_that_no_owner_hears_of_is_kept_by_others_and_handed_over_when_they_ar
 
 /// Old events of partitions in which a node only stood in must not count as missing elsewhere.
 #[test]
-fn who_stands_in_lacks_nothing_of_what_it_was_never_to_have() {
+fn stand_in_does_not_report_older_writes_of_the_partition_as_missing() {
     let mut nodes = five();
     let write = |value: &str| request("cart", Operation::Write(Write::Set(value.into())));
     nodes.ask(0, write("milk"));
@@ -67,7 +67,7 @@ fn who_stands_in_lacks_nothing_of_what_it_was_never_to_have() {
 
 /// A node that reaches no owner and holds nothing of a key must not reply 0 to `DEL`.
 #[test]
-fn who_stands_in_does_not_say_that_there_was_nothing_to_remove() {
+fn delete_at_a_stand_in_without_the_key_fails_with_no_quorum() {
     let mut nodes = five();
     nodes.ask(0, request("cart", Operation::Write(Write::Set(b"milk".to_vec()))));
     nodes.pass_time(20);
@@ -89,7 +89,7 @@ fn who_stands_in_does_not_say_that_there_was_nothing_to_remove() {
 
 /// Writes must go on while the source of a bootstrap is down.
 #[test]
-fn those_that_are_being_filled_stand_in_for_the_one_that_has_everything() {
+fn bootstrapping_owners_stand_in_while_the_only_serving_owner_is_down() {
     let mut nodes = Nodes::new(3, Settings::default());
     nodes.ask(0, request("old", Operation::Write(Write::Set(b"milk".to_vec()))));
     nodes.filled(&[0]);
@@ -116,7 +116,7 @@ fn those_that_are_being_filled_stand_in_for_the_one_that_has_everything() {
 
 /// A stand-in that declined while the dead owner counted as alive must be asked again, or the write times out.
 #[test]
-fn a_write_that_one_being_filled_holds_is_answered_when_that_one_stands_in() {
+fn pending_write_counts_a_bootstrapping_owner_as_stand_in_once_an_owner_is_marked_down() {
     let mut nodes = Nodes::new(3, Settings::default());
     nodes.filled(&[0, 1]);
     nodes.up(&[0, 1, 2]);
@@ -129,7 +129,7 @@ fn a_write_that_one_being_filled_holds_is_answered_when_that_one_stands_in() {
 
 /// A bootstrapping replica's partial answer must not complete a read quorum.
 #[test]
-fn what_one_being_filled_has_got_so_far_is_no_answer_while_an_owner_can_be_asked() {
+fn bootstrapping_owner_does_not_complete_a_read_quorum_while_another_owner_is_up() {
     let mut nodes = Nodes::new(4, Settings::default());
     nodes.ask(0, request("cart", Operation::Write(Write::Set(b"old".to_vec()))));
     nodes.pass_time(20);
@@ -153,7 +153,7 @@ fn what_one_being_filled_has_got_so_far_is_no_answer_while_an_owner_can_be_asked
 
 /// The guard of hinted handoff: as long as one owner lacks something, whoever stood in for it keeps it.
 #[test]
-fn one_that_stands_in_keeps_what_it_has_until_every_owner_has_it() {
+fn stand_in_keeps_its_copy_until_every_owner_has_it() {
     let mut nodes = five();
     nodes.up(&[3, 4]);
     nodes.ask(3, request("cart", Operation::Write(Write::Set(b"milk".to_vec()))));
@@ -167,7 +167,7 @@ fn one_that_stands_in_keeps_what_it_has_until_every_owner_has_it() {
 }
 
 #[test]
-fn what_one_that_stands_in_has_not_never_counts_as_an_answer() {
+fn missing_key_on_a_stand_in_does_not_count_as_a_read_answer() {
     let mut nodes = five();
     nodes.ask(0, request("cart", Operation::Write(Write::Set(b"milk".to_vec()))));
     nodes.up(&[3, 4]);
@@ -187,7 +187,7 @@ fn what_one_that_stands_in_has_not_never_counts_as_an_answer() {
 
 /// A removal that only those who stand in have heard of is no answer, but what it removed is not shown either.
 #[test]
-fn what_one_that_stands_in_has_removed_is_not_shown() {
+fn delete_held_only_by_a_stand_in_hides_the_value_from_reads() {
     let mut nodes = five();
     nodes.up(&[0, 1, 3, 4]);
     nodes.ask(0, request("cart", Operation::Write(Write::Set(b"milk".to_vec()))));
@@ -203,7 +203,7 @@ fn what_one_that_stands_in_has_removed_is_not_shown() {
 }
 
 #[test]
-fn strict_and_owner_quorums_do_not_count_those_that_stand_in() {
+fn strict_and_owner_quorums_do_not_count_stand_ins() {
     let mut nodes = five();
     nodes.up(&[0, 3, 4]);
     let set = || Operation::Write(Write::Set(b"v".to_vec()));
@@ -224,7 +224,7 @@ fn strict_and_owner_quorums_do_not_count_those_that_stand_in() {
 }
 
 #[test]
-fn nodes_without_a_disk_promise_none() {
+fn volatile_nodes_never_report_a_write_as_on_disk() {
     let mut nodes = Nodes::new(3, Settings { durability: replica::Durability::Volatile, ..Settings::default() });
     let set = |quorum| replica::Request { quorum, ..request("k", Operation::Write(Write::Set(b"v".to_vec()))) };
     let answers = nodes.ask(0, set(Quorum::of(3)));
@@ -250,7 +250,7 @@ fn nodes_without_a_disk_promise_none() {
 }
 
 #[test]
-fn a_durable_write_is_answered_when_so_many_have_it_on_disk() {
+fn write_with_an_on_disk_quorum_waits_for_that_many_flushes() {
     let settings = Settings { durability: replica::Durability::Applied, ..Settings::default() };
     let mut nodes = Nodes::new(3, settings);
     nodes.hold_flushes();
@@ -267,7 +267,7 @@ fn a_durable_write_is_answered_when_so_many_have_it_on_disk() {
 }
 
 #[test]
-fn nobody_stands_in_for_more_than_it_may() {
+fn stand_in_refuses_writes_beyond_its_byte_limit_until_handoff() {
     let mut nodes = Nodes::new(5, Settings { stand_in_bytes: 1_500, ..Settings::default() });
     let set = |key: &str| request(key, Operation::Write(Write::Set(vec![b'v'; 600])));
     nodes.up(&[3]);
@@ -289,7 +289,7 @@ fn nobody_stands_in_for_more_than_it_may() {
 
 /// If the first stand-in is full, the write goes to one that has room.
 #[test]
-fn where_the_first_that_stands_in_is_full_the_next_one_does() {
+fn write_goes_to_the_next_stand_in_when_the_first_is_full() {
     let mut nodes = Nodes::new(5, Settings { stand_in_bytes: 1_500, ..Settings::default() });
     let set = |key: &str| request(key, Operation::Write(Write::Set(vec![b'v'; 600])));
     nodes.up(&[4]);
@@ -303,7 +303,7 @@ fn where_the_first_that_stands_in_is_full_the_next_one_does() {
 }
 
 #[test]
-fn one_that_was_full_stands_in_again_once_it_has_handed_over_or_may_keep_more() {
+fn full_stand_in_accepts_writes_again_after_handoff_or_a_raised_limit() {
     let set = |key: &str| request(key, Operation::Write(Write::Set(vec![b'v'; 1_000])));
     let hands_over = |nodes: &mut Nodes| {
         nodes.up(&ALL);
@@ -325,7 +325,7 @@ fn one_that_was_full_stands_in_again_once_it_has_handed_over_or_may_keep_more() 
 
 /// If a value went to the next stand-in for lack of room, its removal must go there too.
 #[test]
-fn what_would_fit_follows_what_did_not() {
+fn delete_follows_a_write_that_overflowed_to_the_next_stand_in() {
     let mut nodes = Nodes::new(5, Settings { stand_in_bytes: 1_500, ..Settings::default() });
     let set = |key: &str, bytes: usize| request(key, Operation::Write(Write::Set(vec![b'v'; bytes])));
     nodes.up(&[4]);
@@ -342,7 +342,7 @@ fn what_would_fit_follows_what_did_not() {
 /// An increment that a stand-in adds to a run which a removal has seen must not bring back what was removed, however
 /// long ago the owners have settled the removal among themselves.
 #[test]
-fn increments_of_one_that_stands_in_bring_back_no_more_than_themselves() {
+fn increment_at_a_stand_in_does_not_revive_the_deleted_count() {
     let mut nodes = five();
     let increment = |by| request("n", Operation::Write(Write::Increment(CellId::value(), by)));
     nodes.up(&[3]);
@@ -373,7 +373,7 @@ fn increments_of_one_that_stands_in_bring_back_no_more_than_themselves() {
 /// others settled a removal of what went before and forgot how much that was; when the increment was handed over, it
 /// brought back the whole run.
 #[test]
-fn an_increment_that_only_a_stand_in_has_brings_back_no_more_than_itself() {
+fn handoff_of_an_increment_from_an_old_incarnation_does_not_revive_the_deleted_count() {
     let mut nodes = five();
     let key = b"n".to_vec();
     nodes.ask(0, request("n", Operation::Write(Write::Increment(CellId::value(), 5))));
@@ -407,7 +407,7 @@ fn an_increment_that_only_a_stand_in_has_brings_back_no_more_than_itself() {
 
 /// One round is a second: each owner tells the others its clock.
 #[test]
-fn a_removal_leaves_nothing_two_rounds_after_the_last_owner_is_back() {
+fn deleted_key_leaves_no_cells_two_anti_entropy_rounds_after_the_last_owner_returns() {
     let cell = CellId { kind: replica::CellKind::Member, name: b"m".to_vec() };
     let kinds = [
         (Write::Set(b"v".to_vec()), "value"),
@@ -439,7 +439,7 @@ fn a_removal_leaves_nothing_two_rounds_after_the_last_owner_is_back() {
 /// What a stand-in had minted is forgotten with the partition when it retires; the numbers are not, or one dot would
 /// name two writes.
 #[test]
-fn one_that_stands_in_again_goes_on_counting_its_dots() {
+fn stand_in_does_not_reuse_dots_after_dropping_its_copy() {
     let mut nodes = five();
     let mut minted = Vec::new();
     for key in ["first", "second"] {
@@ -460,7 +460,7 @@ fn one_that_stands_in_again_goes_on_counting_its_dots() {
 
 /// Others forget and retire by the clock a node tells: it must not tell what a crash could take back.
 #[test]
-fn a_clock_is_told_only_when_what_it_counts_is_on_disk() {
+fn clock_is_sent_to_peers_only_after_its_writes_are_on_disk() {
     let mut nodes = Nodes::new(3, Settings { durability: replica::Durability::Applied, ..Settings::default() });
     nodes.hold_flushes();
     let answers = nodes.ask(0, request("k", Operation::Write(Write::Set(b"v".to_vec()))));
@@ -478,7 +478,7 @@ fn a_clock_is_told_only_when_what_it_counts_is_on_disk() {
 
 /// A neighbour that is asked to stand in, but can reach an owner, must forward the request instead of refusing it.
 #[test]
-fn who_is_asked_to_stand_in_and_hears_an_owner_is_the_way_to_it() {
+fn stand_in_that_can_reach_an_owner_forwards_the_request_to_it() {
     let mut nodes = five();
     nodes.sees(3, &[3, 4]);
     let answers = nodes.ask(3, request("cart", Operation::Write(Write::Set(b"milk".to_vec()))));
@@ -491,7 +491,7 @@ fn who_is_asked_to_stand_in_and_hears_an_owner_is_the_way_to_it() {
 }
 
 #[test]
-fn nothing_is_passed_back_to_who_has_asked_nor_on_when_its_time_is_over() {
+fn stand_in_refuses_to_forward_a_request_back_to_its_sender_or_after_its_timeout() {
     let mut nodes = five();
     for (from, timeout_ms) in [(nodes.id(0), None), (nodes.id(4), Some(0))] {
         let remove = replica::Request { timeout_ms, ..request("k", Operation::Write(Write::RemoveKey)) };
@@ -503,7 +503,7 @@ fn nothing_is_passed_back_to_who_has_asked_nor_on_when_its_time_is_over() {
 /// The node a read was passed on to was taken for dead before it had answered: the read failed, though two other owners
 /// were there.
 #[test]
-fn a_read_that_was_passed_on_is_asked_of_another_when_that_one_is_gone() {
+fn forwarded_read_is_retried_at_another_owner_when_the_coordinator_is_marked_down() {
     let mut nodes = Nodes::new(4, Settings::default());
     nodes.ask(0, request("k", Operation::Write(Write::Set(b"v".to_vec()))));
     let read = request("k", Operation::Read(Read::Cells(vec![CellId::value()])));
@@ -516,7 +516,7 @@ fn a_read_that_was_passed_on_is_asked_of_another_when_that_one_is_gone() {
 }
 
 #[test]
-fn who_stands_in_does_not_count_the_keys_of_the_partition_for_another() {
+fn stand_in_refuses_a_forwarded_key_count() {
     let mut nodes = five();
     nodes.up(&[3, 4]);
     let count = Message::Forward(Ticket(1), request("", Operation::Count));

@@ -26,7 +26,7 @@ fn streamed(sent: Vec<(NodeId, Message)>) -> Vec<Option<Cursor>> {
 }
 
 #[test]
-fn the_next_range_waits_until_there_is_room_for_it() {
+fn stream_ranges_are_throttled_to_the_byte_rate_and_started_streams_go_first() {
     let mut three = filled(100_000);
     let (one, other) = (three.id(1), three.id(2));
     let ask = |three: &mut Nodes, from, after| {
@@ -50,7 +50,7 @@ fn the_next_range_waits_until_there_is_room_for_it() {
 
 /// A transfer whose ranges arrive more slowly than the receiver's timeout must not restart for ever.
 #[test]
-fn however_slow_it_is_a_range_follows_within_half_a_second() {
+fn throttled_stream_sends_a_range_at_least_every_half_second() {
     let mut three = filled(1);
     let from = three.id(1);
     let first = streamed(three.handle(0, Event::Peer(from, Message::Stream(partition(), None))));
@@ -61,7 +61,7 @@ fn however_slow_it_is_a_range_follows_within_half_a_second() {
 }
 
 #[test]
-fn nothing_waits_where_there_is_room() {
+fn unthrottled_stream_sends_every_range_immediately() {
     let mut three = filled(u64::MAX);
     let (from, mut after, mut ranges) = (three.id(1), None, 0);
     loop {
@@ -78,7 +78,7 @@ fn nothing_waits_where_there_is_room() {
 /// Each event that was handed over named its key: 65,536 increments of a counter under a name of 16 KiB were one
 /// message of a GiB.
 #[test]
-fn what_a_key_with_a_long_name_lacks_is_streamed_when_its_events_are_many() {
+fn pull_falls_back_to_a_stream_when_events_of_a_long_key_exceed_the_answer_size() {
     let mut nodes = Nodes::new(3, Settings { answer_bytes: 64 * 1024, ..Settings::default() });
     let key = "k".repeat(16 * 1024);
     for _ in 0..8 {
@@ -91,7 +91,7 @@ fn what_a_key_with_a_long_name_lacks_is_streamed_when_its_events_are_many() {
 
 /// A source that cannot read a range must say so, or the receiver keeps asking it.
 #[test]
-fn what_one_owner_cannot_read_is_streamed_by_the_other() {
+fn stream_switches_to_another_owner_when_the_source_has_a_damaged_record() {
     for damaged in 0..2 {
         let mut three = filled(u64::MAX);
         // Until no log has any of it any more.
@@ -105,7 +105,7 @@ fn what_one_owner_cannot_read_is_streamed_by_the_other() {
 
 /// The same of pages of keys.
 #[test]
-fn what_one_owner_cannot_read_is_listed_by_the_next() {
+fn scan_falls_back_to_the_next_owner_on_a_damaged_record() {
     let mut three = filled(u64::MAX);
     assert!(three.tamper(0, b'K', b"key7", Some(DAMAGED)) > 0);
     let scan = Operation::Scan { from: replica::KeyHash(0), count_keys: 1_000, conflicts_only: false };
@@ -115,7 +115,7 @@ fn what_one_owner_cannot_read_is_listed_by_the_next() {
 
 /// A few new members of a large set must not cause a transfer of the whole partition.
 #[test]
-fn what_a_large_set_has_gained_is_handed_over_without_the_rest() {
+fn pull_of_a_large_set_transfers_only_the_new_members() {
     let mut three = Nodes::new(3, Settings { answer_bytes: RANGE_BYTES, ..Settings::default() });
     let add = |three: &mut Nodes, from: usize, to: usize| {
         let members = (from..to).map(|n| format!("member{n}").into()).collect();
@@ -147,7 +147,7 @@ fn what_a_large_set_has_gained_is_handed_over_without_the_rest() {
 
 /// It may be the only one that has something, and its damage be healed by then.
 #[test]
-fn who_could_not_read_it_is_asked_again_after_a_while() {
+fn source_that_reported_an_unreadable_range_is_skipped_once_and_then_retried() {
     let mut three = filled(u64::MAX);
     let source = three.id(1);
     let mut asks = |message| {
@@ -162,7 +162,7 @@ fn who_could_not_read_it_is_asked_again_after_a_while() {
 
 /// A slow receiver must not be sent the same range again while it is still applying it.
 #[test]
-fn what_is_on_its_way_is_not_sent_again() {
+fn in_flight_range_or_pull_reply_is_not_resent_until_presumed_lost() {
     let mut three = filled(u64::MAX);
     let one = three.id(1);
     let ask = |three: &mut Nodes, after| {
@@ -187,7 +187,7 @@ fn what_is_on_its_way_is_not_sent_again() {
 
 /// The last events are known to be logged, and those before them are looked for: both go, and are counted as gone.
 #[test]
-fn a_log_that_all_have_caught_up_with_is_empty_and_has_all_its_room_again() {
+fn log_is_emptied_and_its_space_reusable_once_all_owners_catch_up() {
     let mut nodes = Nodes::new(3, Settings { log_bytes: 30_000, ..Settings::default() });
     for round in 0..5 {
         nodes.up(&[0, 1]);

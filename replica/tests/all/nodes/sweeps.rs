@@ -45,7 +45,7 @@ fn swept(nodes: &mut Nodes, at: usize, job: &str) -> Result<Vec<(String, String)
 }
 
 #[test]
-fn a_sweep_comes_to_the_same_at_every_node_over_any_number_of_pages() {
+fn paged_map_reduce_gives_the_same_result_at_every_node() {
     let mut nodes = Nodes::with_procedures(4, Settings::default(), Arc::new(Sums));
     assert_eq!(swept(&mut nodes, 0, "sums"), Ok(Vec::new()));
     for n in 0..700_i64 {
@@ -61,7 +61,7 @@ fn a_sweep_comes_to_the_same_at_every_node_over_any_number_of_pages() {
 }
 
 #[test]
-fn a_map_that_writes_is_refused_and_changes_nothing() {
+fn map_function_that_writes_is_refused_and_changes_nothing() {
     let mut nodes = Nodes::with_procedures(3, Settings::default(), Arc::new(Sums));
     nodes.ask(0, request("a", Operation::Write(Write::Increment(CellId::value(), 1))));
     let before = nodes.contents(0);

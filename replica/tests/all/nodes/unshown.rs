@@ -87,7 +87,7 @@ impl Client {
 
 #[test]
 #[ignore = "long: many events"]
-fn in_no_order_of_events_does_it_answer_other_than_one_that_says_everything_again() {
+fn skipping_redundant_writes_changes_no_answer_in_any_order_of_operations() {
     const THEN: u32 = 4;
     for cell in [CellId::member("x"), CellId::score("x")] {
         for number in 0..DEEDS.len().pow(THEN) {
@@ -104,7 +104,7 @@ fn in_no_order_of_events_does_it_answer_other_than_one_that_says_everything_agai
 }
 
 #[test]
-fn what_nobody_has_seen_is_not_written_again() {
+fn single_node_skips_a_redundant_write_unless_a_client_has_read_its_dot() {
     for kind in [CellKind::Member, CellKind::Score] {
         let mut client = Client::new(Exposure::Values);
         client.write(say(kind, "x"));
@@ -134,7 +134,7 @@ impl Procedures for Twice {
 
 /// Between its writes it may have looked, and tell what it saw.
 #[test]
-fn what_an_application_may_have_seen_is_written_again() {
+fn redundant_write_inside_a_procedure_is_not_skipped() {
     let mut one = Nodes::with_procedures(1, Settings::default(), Arc::new(Twice));
     let answers = one.ask(0, request("k", Operation::Write(Write::Call(ByteString::default()))));
     assert!(matches!(&answers[..], [(_, Answer::Written(written))] if written.said.0 == [2]), "{answers:?}");
@@ -142,7 +142,7 @@ fn what_an_application_may_have_seen_is_written_again() {
 
 /// Others have heard of it: what they remove is what they have heard of.
 #[test]
-fn a_node_with_others_says_everything_again() {
+fn redundant_write_is_not_skipped_when_the_node_has_peers() {
     let mut nodes = Nodes::new(2, Settings::default());
     let add = || Request { tells: Exposure::Values, ..request("k", Operation::Write(say(CellKind::Member, "x"))) };
     nodes.ask(0, add());

@@ -53,7 +53,7 @@ fn assert_equal(nodes: &Nodes) {
 
 /// Takes a key's record away at each node in turn: what a store does that drops damage silently.
 #[test]
-fn a_key_that_one_replica_has_lost_is_written_anew_and_nobody_else_loses_it() {
+fn key_lost_on_one_replica_is_rewritten_and_kept_by_all_owners() {
     for at in 0..3 {
         for key in ["cart", "hits"] {
             let mut nodes = three();
@@ -79,7 +79,7 @@ fn a_key_that_one_replica_has_lost_is_written_anew_and_nobody_else_loses_it() {
 
 /// A call that fails after it has written must keep the checksums, or nothing is compared until the next scrub.
 #[test]
-fn what_is_lost_after_a_call_that_failed_half_way_is_found_all_the_same() {
+fn lost_key_is_still_repaired_after_a_procedure_call_was_rolled_back() {
     let mut nodes = three();
     for at in 0..3 {
         let refused = nodes.ask(at, request("cart", Operation::Write(Write::Call("half".into()))));
@@ -93,7 +93,7 @@ fn what_is_lost_after_a_call_that_failed_half_way_is_found_all_the_same() {
 }
 
 #[test]
-fn a_member_that_one_replica_has_lost_comes_back() {
+fn set_members_lost_on_one_replica_are_restored_and_can_be_removed() {
     for at in 0..3 {
         let mut nodes = three();
         assert_eq!(nodes.tamper(at, b'C', b"tags", None), 2);
@@ -113,7 +113,7 @@ fn a_member_that_one_replica_has_lost_comes_back() {
 }
 
 #[test]
-fn a_record_that_does_not_decode_is_given_up_and_filled_from_the_others() {
+fn undecodable_record_raises_an_alarm_and_is_restored_from_other_owners() {
     let mut nodes = three();
     assert_eq!(nodes.tamper(1, b'K', b"cart", Some(&[3, 0xff, 0xff])), 1);
     nodes.handle_quietly(1, Event::Scrub);
@@ -126,7 +126,7 @@ fn a_record_that_does_not_decode_is_given_up_and_filled_from_the_others() {
 
 /// The scrub must not replace an unreadable record by an empty one: the clock covers its value, so that is a removal.
 #[test]
-fn reads_before_a_damaged_record_is_healed_do_not_spread_the_damage() {
+fn reads_before_a_damaged_record_is_repaired_do_not_spread_the_damage() {
     for at in 0..3 {
         let mut nodes = three();
         assert_eq!(nodes.tamper(at, b'K', b"cart", Some(&[3, 0xff, 0xff])), 1);
@@ -148,7 +148,7 @@ fn reads_before_a_damaged_record_is_healed_do_not_spread_the_damage() {
 
 /// A write over an unreadable key record must keep count of the key's other cells, or no removal would find them.
 #[test]
-fn a_key_whose_own_record_is_damaged_keeps_its_cells() {
+fn write_over_a_damaged_key_record_keeps_track_of_its_cells() {
     for at in 0..3 {
         let mut nodes = three();
         assert_eq!(nodes.tamper(at, b'K', b"tags", Some(replica::DAMAGED)), 1);
@@ -167,7 +167,7 @@ fn a_key_whose_own_record_is_damaged_keeps_its_cells() {
 
 /// The cleanup of counter resets must not discard the partition's checksums at a damaged record: healing needs them.
 #[test]
-fn what_is_damaged_while_something_is_cleared_away_is_healed_all_the_same() {
+fn damaged_counter_is_repaired_while_its_reset_awaits_cleanup() {
     for at in 0..3 {
         let mut nodes = three();
         let increment = |by| request("hits", Operation::Write(Write::Increment(CellId::value(), by)));
@@ -193,7 +193,7 @@ fn what_is_damaged_while_something_is_cleared_away_is_healed_all_the_same() {
 
 /// Who has everything that a replica has knows what was in its damaged records: nothing needs to be written anew.
 #[test]
-fn what_cannot_be_read_is_taken_as_it_is_from_a_replica_that_has_more() {
+fn damaged_record_is_copied_from_a_replica_that_is_ahead_without_a_rewrite() {
     let mut nodes = three();
     nodes.up(&[0, 1]);
     nodes.ask(0, request("hits", Operation::Write(Write::Increment(CellId::value(), 3))));
@@ -209,7 +209,7 @@ fn what_cannot_be_read_is_taken_as_it_is_from_a_replica_that_has_more() {
 
 /// Replicas that agree say so once, and then nothing any more.
 #[test]
-fn equal_replicas_are_compared_once_and_left_in_peace() {
+fn verified_idle_replicas_send_no_more_messages() {
     let mut nodes = three();
     nodes.pass_time(100);
     let before = nodes.sent();
@@ -221,7 +221,7 @@ fn equal_replicas_are_compared_once_and_left_in_peace() {
 /// Without a removal that nobody knows, what one replica has not because it was removed there is not taken for lost:
 /// the clock of the removal tells them apart.
 #[test]
-fn what_was_removed_is_not_taken_for_lost() {
+fn key_deleted_while_an_owner_was_down_is_not_mistaken_for_data_loss() {
     let mut nodes = three();
     nodes.up(&[0, 1]);
     nodes.ask(0, request("cart", Operation::Write(Write::RemoveKey)));
@@ -235,7 +235,7 @@ fn what_was_removed_is_not_taken_for_lost() {
 /// A transfer whose source is lost must end if the node has caught up by other means. Otherwise it forwards reads and
 /// skips verification for ever.
 #[test]
-fn a_replica_that_gave_up_a_stream_it_no_longer_needed_is_read_again() {
+fn replica_serves_reads_again_after_abandoning_an_unneeded_stream() {
     let mut three = Nodes::new(3, Settings::default());
     three.ask(0, request("k", Operation::Write(Write::Set(b"v".to_vec()))));
     three.pass_time(20);
@@ -264,7 +264,7 @@ fn weight(nodes: &mut Nodes, at: usize) -> Option<u64> {
 
 /// What a partition takes is kept up with every write, and counted anew by every scrub: both come to the same.
 #[test]
-fn what_a_partition_takes_is_known_without_reading_it() {
+fn tracked_partition_size_matches_the_size_counted_by_a_scrub() {
     let mut nodes = Nodes::with_procedures(3, Settings::default(), Arc::new(HalfWay));
     nodes.pass_time(20);
     assert_eq!(weight(&mut nodes, 0), Some(0));
@@ -303,7 +303,7 @@ fn what_a_partition_takes_is_known_without_reading_it() {
 
 /// A partition must be healed even while it is being written.
 #[test]
-fn what_one_replica_has_lost_is_found_while_others_keys_are_written() {
+fn lost_key_is_repaired_while_other_keys_are_being_written() {
     let mut nodes = three();
     assert_eq!(nodes.tamper(1, b'K', b"cart", None), 1);
     nodes.handle_quietly(1, Event::Scrub);
@@ -323,7 +323,7 @@ fn by_one(key: &str, write: Write) -> Request {
 /// Read repair spreads a value whose author then loses its disk. The owners must converge, and sessions must not wait
 /// for the lost event.
 #[test]
-fn what_a_read_has_joined_and_its_author_has_lost_is_shown_by_all() {
+fn read_repaired_value_reaches_all_owners_after_its_author_loses_its_disk() {
     let mut nodes = Nodes::new(3, Settings { verify_every_ms: 500, ..Settings::default() });
     nodes.ask(0, by_one("k", Write::Set(b"old".to_vec())));
     nodes.pass_time(100);
@@ -349,7 +349,7 @@ fn what_a_read_has_joined_and_its_author_has_lost_is_shown_by_all() {
 
 /// A residual that waits for an absent node must not be rewritten every second.
 #[test]
-fn what_waits_for_a_node_that_is_away_is_not_written_again() {
+fn residual_waiting_for_an_absent_node_causes_no_repeated_disk_writes() {
     let mut nodes = Nodes::new(3, Settings::default());
     nodes.pass_time(50);
     nodes.up(&[0]);

@@ -22,7 +22,7 @@ fn shown(answers: &[(RequestId, Answer)]) -> String {
 }
 
 #[test]
-fn no_write_overtakes_one_that_is_on_the_longer_way() {
+fn write_does_not_overtake_an_earlier_write_on_a_longer_route() {
     let mut nodes = Nodes::new(5, Settings::default());
     nodes.sees(3, &[3, 4]);
     let first = nodes.handle(3, Event::Client(RequestId(98), set("first")));
@@ -45,7 +45,7 @@ fn nor_a_read() {
 }
 
 #[test]
-fn nor_where_the_way_changes_for_the_node_between() {
+fn writes_keep_their_order_when_the_route_changes_at_an_intermediate_node() {
     let mut nodes = Nodes::new(5, Settings::default());
     nodes.sees(3, &[3, 4]);
     nodes.sees(4, &[1, 2, 3, 4]);
@@ -59,7 +59,7 @@ fn nor_where_the_way_changes_for_the_node_between() {
 
 /// The first write must not be retried after the second, which waited for it.
 #[test]
-fn a_write_that_is_repeated_stays_before_those_that_waited_for_it() {
+fn retried_write_stays_ahead_of_the_writes_queued_behind_it() {
     let mut nodes = Nodes::new(5, Settings { repeats_writes: RetryPolicy::IfGone, ..Settings::default() });
     nodes.sees(3, &[1, 2, 3, 4]);
     nodes.up_unseen(&[0, 2, 3, 4]);
@@ -75,7 +75,7 @@ fn a_write_that_is_repeated_stays_before_those_that_waited_for_it() {
 }
 
 #[test]
-fn nothing_waits_where_the_way_stays() {
+fn view_change_that_keeps_the_route_does_not_delay_requests() {
     let mut nodes = Nodes::new(5, Settings::default());
     nodes.handle(3, Event::Client(RequestId(98), set("slow")));
     nodes.sees(3, &[0, 1, 2, 3]);

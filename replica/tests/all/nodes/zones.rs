@@ -34,7 +34,7 @@ fn two_zones() -> Nodes {
 }
 
 #[test]
-fn a_zone_answers_while_the_other_is_silent_and_nobody_knows() {
+fn local_quorum_succeeds_while_the_other_zone_is_down_but_undetected() {
     let mut nodes = two_zones();
     nodes.up_unseen(&[2, 3]);
     for request in [set(), get()] {
@@ -50,7 +50,7 @@ fn a_zone_answers_while_the_other_is_silent_and_nobody_knows() {
 }
 
 #[test]
-fn a_delta_crosses_to_a_zone_once_and_is_spread_there() {
+fn delta_crosses_to_another_zone_once_and_is_relayed_there() {
     let mut nodes = two_zones();
     let sent = nodes.handle(2, Event::Client(RequestId(9), set()));
     assert!(matches!(&sent[..], [(to, Message::Relay(_, rest, _))] if *to == nodes.id(0) && *rest == [nodes.id(1)]));
@@ -62,7 +62,7 @@ fn a_delta_crosses_to_a_zone_once_and_is_spread_there() {
 }
 
 #[test]
-fn missed_writes_cross_to_a_zone_once() {
+fn anti_entropy_pulls_missed_writes_across_zones_once_through_the_relay() {
     let mut nodes = two_zones();
     nodes.up_unseen(&[2]);
     nodes.ask(2, set());
@@ -81,7 +81,7 @@ fn missed_writes_cross_to_a_zone_once() {
 }
 
 #[test]
-fn without_a_local_owner_another_zone_coordinates_and_only_neighbours_stand_in() {
+fn another_zone_coordinates_without_a_local_owner_and_stand_ins_stay_in_the_zone() {
     let mut nodes = two_zones();
     nodes.up(&[0, 1, 3]);
     assert_eq!(holders(&nodes.ask(3, set()), Part::Owner), [nodes.id(0), nodes.id(1)]);
@@ -93,7 +93,7 @@ fn without_a_local_owner_another_zone_coordinates_and_only_neighbours_stand_in()
 }
 
 #[test]
-fn an_owner_that_streams_from_another_zone_still_answers_for_its_own() {
+fn owner_streaming_from_another_zone_still_answers_local_reads() {
     let mut nodes = two_zones();
     nodes.ask(2, set());
     nodes.up_unseen(&[2]);
@@ -102,7 +102,7 @@ fn an_owner_that_streams_from_another_zone_still_answers_for_its_own() {
 }
 
 #[test]
-fn a_session_waits_for_its_writes_in_another_zone() {
+fn session_read_sees_its_write_from_another_zone() {
     let mut nodes = two_zones();
     nodes.up_unseen(&[2]);
     let answers = nodes.ask(2, Request { session: Some(Box::new(Context::new())), ..set() });
@@ -117,7 +117,7 @@ fn a_session_waits_for_its_writes_in_another_zone() {
 }
 
 #[test]
-fn lag_grows_while_a_zone_is_cut_off_and_ends_when_it_has_confirmed() {
+fn zone_lag_grows_during_a_netsplit_and_clears_after_catch_up() {
     let mut nodes = two_zones();
     nodes.up(&[2]);
     (0..5).for_each(|_| drop(nodes.ask(2, set())));

@@ -154,7 +154,7 @@ fn step(nodes: &mut Nodes, dice: &mut Dice) {
 }
 
 #[test]
-fn types_in_memory_and_the_cells_of_nodes_read_alike() {
+fn in_memory_crdts_and_replicated_cells_agree_under_random_operations() {
     for seed in 1..=200 {
         let mut dice = Dice(seed);
         let all = [1, 2, 3];

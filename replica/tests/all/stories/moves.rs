@@ -209,7 +209,7 @@ fn ranking_after(before: &[u128], from: u128) -> u128 {
 /// A node owned the partition when there was nothing in it, and was told so. Long after, it is to own it again, and
 /// counts at once: by those words it has everything.
 #[test]
-fn nobody_is_filled_by_words_from_before_the_layout() {
+fn bootstrap_ignores_clock_reports_from_an_earlier_layout() {
     let second = ranking_after(&[1], 10);
     let mut machines = cluster(&[second, 1], &[second], 1);
     pass_time(&mut machines, 40, &nothing_is_lost);
@@ -230,7 +230,7 @@ fn nobody_is_filled_by_words_from_before_the_layout() {
 /// being filled. Before that one heard of it, an operator there gave everything back to the first: by its last word the
 /// first still had it, and so the second let go as well.
 #[test]
-fn nobody_lets_go_on_a_word_from_before_the_layout() {
+fn old_owner_does_not_drop_its_copy_on_a_clock_report_from_an_earlier_layout() {
     let mut machines = cluster(&[1, 2], &[1], 1);
     pass_time(&mut machines, 20, &nothing_is_lost);
     machines[0].commit(&[LayoutChange::Leave(node(2))]);
@@ -254,7 +254,7 @@ fn nobody_lets_go_on_a_word_from_before_the_layout() {
 /// An owner was away while another took its place, and while a write was acknowledged by that one and a third. When the
 /// layout that gives the place back reaches it, it has never heard that it had lost it, and was read at once.
 #[test]
-fn an_owner_that_was_away_while_it_was_none_is_read_once_it_has_caught_up() {
+fn owner_that_missed_being_replaced_and_restored_answers_reads_only_after_catching_up() {
     let mut machines = cluster(&[1, 2, 3, 4], &[1, 2, 3], 3);
     pass_time(&mut machines, 20, &nothing_is_lost);
     machines[0].commit(&[LayoutChange::Leave(node(4))]);
@@ -279,7 +279,7 @@ fn an_owner_that_was_away_while_it_was_none_is_read_once_it_has_caught_up() {
 /// filled, as they might have lost the partition in between, and the one that had heard of both was left: a quorum by
 /// itself, which lacked what the others had acknowledged.
 #[test]
-fn owners_that_have_missed_a_layout_are_owners_still() {
+fn owners_that_skipped_a_layout_keep_serving() {
     let (mut machines, fourth) = three_and_one("old");
     write(&mut machines, 0, "v", 2);
     exchange(&mut machines, &|it| it.is_core() && (it.from == 2 || it.to == 2));
@@ -294,7 +294,7 @@ fn owners_that_have_missed_a_layout_are_owners_still() {
 /// Two nodes own the partition by a layout that has been replaced, and have not heard of that. A strict write by one
 /// that has heard of the last layout only was acknowledged without them, and they went on answering strict reads.
 #[test]
-fn who_may_have_owned_it_by_a_layout_that_was_missed_is_asked_before_a_strict_write_is_acknowledged() {
+fn strict_write_waits_for_possible_owners_of_a_skipped_layout() {
     let all = [1, 2, 3, 4, 5];
     let mut machines = cluster(&all, &all[..3], 3);
     pass_time(&mut machines, 20, &nothing_is_lost);
@@ -328,7 +328,7 @@ fn who_may_have_owned_it_by_a_layout_that_was_missed_is_asked_before_a_strict_wr
 /// An owner that missed a layout suspects every member of being a former owner. A dead member must not then fail all
 /// strict writes.
 #[test]
-fn a_dead_node_that_never_owned_the_partition_blocks_no_strict_write_to_it() {
+fn dead_node_that_never_owned_the_partition_does_not_block_strict_writes() {
     for owners in [1, 3] {
         let all = [1, 2, 3, 4, 5];
         let mut machines = cluster(&all, &all[..owners], owners as u8);
@@ -367,7 +367,7 @@ fn is_strict_write_acknowledged(machines: &mut [Machine]) -> bool {
 /// A node that has missed no layout may still not know the former owners. Strict reads that trusted it would miss
 /// acknowledged writes.
 #[test]
-fn who_joins_does_not_vouch_for_what_was_before_its_time() {
+fn strict_write_still_waits_for_previous_owners_unknown_to_a_newly_joined_node() {
     let mut machines = one_who_waits_for_two();
     let own = cluster(&[4], &[], 3)[0].cluster.view().members.clone();
     machines.push(Machine::new(4, &Members { cluster: ClusterId::default(), ..own }));
@@ -377,7 +377,7 @@ fn who_joins_does_not_vouch_for_what_was_before_its_time() {
 
 /// Removed nodes must not be waited for as former owners.
 #[test]
-fn nobody_waits_for_owners_that_were_removed() {
+fn strict_write_does_not_wait_for_removed_owners() {
     let mut machines = cluster(&[1, 2, 3], &[1, 2, 3], 3);
     machines.truncate(1);
     pass_time(&mut machines, 120, &nothing_is_lost);
@@ -387,14 +387,14 @@ fn nobody_waits_for_owners_that_were_removed() {
 
 /// The member list and the formers are not written in one batch.
 #[test]
-fn who_has_a_layout_on_disk_and_not_whom_it_made_a_former_owner_counts_everybody() {
+fn strict_write_waits_for_all_members_after_a_restart_without_stored_previous_owners() {
     let members = one_who_waits_for_two()[0].cluster.view().members.clone();
     let mut machines = [Machine::started(1, &members, Incarnation(2), MemoryStore::new())];
     assert!(!is_strict_write_acknowledged(&mut machines));
 }
 
 #[test]
-fn who_has_both_does_not_wait_again_for_those_who_have_spoken() {
+fn strict_write_does_not_wait_again_after_restart_for_a_confirmed_previous_owner() {
     let mut machines = cluster(&[1, 2], &[1], 1);
     for _ in 0..2 {
         machines[0].commit(&[LayoutChange::Leave(node(2))]);
@@ -407,7 +407,7 @@ fn who_has_both_does_not_wait_again_for_those_who_have_spoken() {
 /// A former owner that had not let go yet comes to serve in the place of one that is being filled, before the one that
 /// served last, which alone has what was acknowledged since.
 #[test]
-fn a_former_owner_does_not_serve_in_the_place_of_one_that_is_being_filled() {
+fn stale_previous_owner_does_not_serve_in_place_of_a_bootstrapping_owner() {
     let (second, third) = (ranking_after(&[1], 10), ranking_after(&[1], 50));
     let mut machines = cluster(&[1, second, third], &[1], 1);
     pass_time(&mut machines, 20, &nothing_is_lost);
@@ -433,7 +433,7 @@ fn a_former_owner_does_not_serve_in_the_place_of_one_that_is_being_filled() {
 /// A node that is being filled was told the clocks of two owners; a write was acknowledged by these two; then it was
 /// told the third one's clock, and counted. With that third one it was a quorum that had never heard of the write.
 #[test]
-fn what_is_acknowledged_during_a_move_is_with_every_quorum_after_it() {
+fn write_acknowledged_during_a_move_is_in_every_quorum_after_the_move() {
     let fourth = ranking_after(&[1, 2, 3], 10);
     let mut machines = cluster(&[1, 2, 3, fourth], &[1, 2, 3], 3);
     pass_time(&mut machines, 20, &nothing_is_lost);
@@ -461,7 +461,7 @@ fn what_is_acknowledged_during_a_move_is_with_every_quorum_after_it() {
 /// was written meanwhile. Nobody else owned or held anything, so nobody told it so, and it asked nobody: what it had
 /// was out of reach for ever.
 #[test]
-fn an_only_owner_that_has_missed_a_layout_is_read_again_once_all_have_said_what_they_have() {
+fn sole_owner_that_skipped_a_layout_answers_reads_again_after_exchanging_clocks() {
     let mut machines = cluster(&[1, 2, 3], &[1], 1);
     pass_time(&mut machines, 20, &nothing_is_lost);
     machines[0].commit(&[LayoutChange::Leave(node(2)), LayoutChange::Leave(node(3))]);
@@ -509,7 +509,7 @@ fn two_have_not_heard() -> Vec<Machine> {
 
 /// What two owners of the new picture had taken was missed by two of the old one, until they had heard that it was old.
 #[test]
-fn what_is_acknowledged_after_a_move_is_missed_by_nobody_who_has_not_heard_of_its_end() {
+fn strict_write_after_a_move_waits_while_a_quorum_of_old_owners_has_a_stale_view() {
     let mut machines = two_have_not_heard();
     write(&mut machines, 0, "v", 2);
     exchange(&mut machines, &|it| it.is_list() || (it.is_core() && (it.from == 1 || it.to == 1)));
@@ -522,7 +522,7 @@ fn what_is_acknowledged_after_a_move_is_missed_by_nobody_who_has_not_heard_of_it
 
 /// One that knows that it is no owner any more was counted as one by those who did not.
 #[test]
-fn one_that_is_no_owner_any_more_says_what_it_has_and_counts_for_nothing() {
+fn previous_owner_does_not_count_in_the_strict_read_of_a_stale_coordinator() {
     let mut machines = two_have_not_heard();
     pass_time(&mut machines, 4, &|it| it.is_core() || (it.to == 1 && it.is_list()));
     assert!(!machines[2].serves(node(3)) && machines[1].serves(node(3)));
@@ -540,13 +540,13 @@ fn one_that_is_no_owner_any_more_says_what_it_has_and_counts_for_nothing() {
 
 /// While an owner was away every write was remembered for it, without end.
 #[test]
-fn the_log_of_what_an_absent_owner_misses_has_an_end_and_the_owner_is_streamed_the_partition() {
+fn log_stays_bounded_while_an_owner_is_down_and_the_owner_catches_up_by_stream() {
     log_while_away(&[2]);
 }
 
 /// Two that had told the same clock were never given up: what both had was cut off the log, and was not in it.
 #[test]
-fn so_it_has_where_two_owners_are_away_that_are_equally_far_behind() {
+fn log_stays_bounded_while_two_owners_with_equal_clocks_are_down() {
     log_while_away(&[1, 2]);
 }
 
@@ -590,7 +590,7 @@ fn log_while_away(away: &[usize]) {
 /// An only owner asked nobody before it acknowledged a write: the one before it had not heard yet that it was none, and
 /// was read.
 #[test]
-fn an_only_owner_waits_for_the_word_of_the_one_before_it() {
+fn strict_write_at_a_sole_owner_waits_until_the_previous_owner_stops_serving() {
     let mut machines = cluster(&[1, 2], &[1], 1);
     pass_time(&mut machines, 20, &nothing_is_lost);
     machines[0].commit(&[LayoutChange::Leave(node(2))]);
@@ -609,7 +609,7 @@ fn an_only_owner_waits_for_the_word_of_the_one_before_it() {
 /// first has it has beside those that serve: it let go when these few had it, and then fewer lost disks lose a write
 /// than had acknowledged it.
 #[test]
-fn nobody_gives_a_copy_away_while_a_replica_is_being_filled() {
+fn old_owner_keeps_its_copy_while_any_replica_is_bootstrapping() {
     let (mut machines, fourth) = three_and_one("v");
     let second_is_silent = |it: &UnderWay<'_>| it.is_core() && (it.from == 1 || it.to == 1);
     machines[0].commit(&[LayoutChange::Leave(node(1)), bears(fourth)]);
@@ -626,7 +626,7 @@ fn nobody_gives_a_copy_away_while_a_replica_is_being_filled() {
 /// The first waited for the third one's word only. Meanwhile the second started again with an empty disk: what it had
 /// said before was true no more.
 #[test]
-fn nobody_lets_go_on_a_word_from_before_the_picture_changed() {
+fn old_owner_does_not_drop_its_copy_on_a_clock_report_from_before_a_peer_restart() {
     let (mut machines, fourth) = three_and_one("v");
     machines[0].commit(&[LayoutChange::Leave(node(1)), bears(fourth)]);
     let third_keeps_it_from_the_first = |it: &UnderWay<'_>| it.is_core() && (it.from, it.to) == (2, 0);
@@ -646,7 +646,7 @@ fn nobody_lets_go_on_a_word_from_before_the_picture_changed() {
 /// Whoever joined took itself for the only node as long as it had reached nobody, and for one that has all there is. It
 /// came to the others as an owner like them, and had nothing.
 #[test]
-fn who_is_yet_to_find_those_it_joins_holds_nothing() {
+fn joining_node_does_not_serve_until_it_reaches_the_cluster_and_bootstraps() {
     let both = cluster(&[1, 2], &[1], 2)[0].cluster.view().members.clone();
     let alone = |n: u128, cluster: ClusterId| {
         let own = BTreeMap::from([(node(n), both.nodes[&node(n)].clone())]);
@@ -666,7 +666,7 @@ fn who_is_yet_to_find_those_it_joins_holds_nothing() {
 /// One owner is dead. Another has handed its place to a fourth node, and the operator calls that off. Until the returning
 /// owner has bootstrapped, the only serving owners are the dead one and one more.
 #[test]
-fn a_returning_owner_bootstraps_from_the_live_holders_while_another_is_dead() {
+fn returning_owner_bootstraps_from_live_replicas_while_another_owner_is_dead() {
     let mut machines = cluster(&[1, 2, 3, 4], &[1, 2, 3], 3);
     pass_time(&mut machines, 20, &nothing_is_lost);
     machines[0].commit(&[LayoutChange::Leave(node(4))]);

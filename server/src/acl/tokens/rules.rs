@@ -101,7 +101,7 @@ mod tests {
     }
 
     #[test]
-    fn no_subject_gets_a_prefix_within_that_of_another() {
+    fn prefixes_of_different_subjects_never_overlap() {
         let rules = rules(&["user:{sub}:", "user:{sub}/inbox", "cart:{{sub}}"]).unwrap();
         let mut rng = fastrand::Rng::with_seed(1);
         let mut subject =

@@ -365,7 +365,7 @@ mod tests {
     }
 
     #[test]
-    fn texts_match_as_lua_has_them_match() {
+    fn patterns_give_the_same_matches_and_captures_as_lua() {
         for (text, pattern, found) in [
             ("hello world", "o w", Some(4..7)),
             ("key = value", "%w+$", Some(6..11)),
@@ -388,7 +388,7 @@ mod tests {
     }
 
     #[test]
-    fn a_wrong_pattern_is_named_and_a_long_search_is_stopped() {
+    fn malformed_pattern_gives_its_error_and_long_search_times_out() {
         let search = |pattern: &str| search(b"aaa", pattern.as_bytes(), 0, true, &|| false);
         for (pattern, why) in [
             ("%", "malformed pattern (ends with '%')"),
@@ -411,7 +411,7 @@ mod tests {
     }
 
     quickcheck::quickcheck! {
-        fn no_pattern_and_no_text_make_it_panic(text: Vec<u8>, pattern: Vec<u8>) -> bool {
+        fn arbitrary_pattern_never_panics_and_matches_within_the_text(text: Vec<u8>, pattern: Vec<u8>) -> bool {
             // Draw from the special characters, so that most inputs are real patterns.
             let pattern: Vec<u8> = pattern.iter().map(|byte| b"ab%[]^$()-+*?.01bfwA"[usize::from(*byte) % 20]).collect();
             let left = Cell::new(100);

@@ -93,7 +93,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_only_adds_is_right_whatever_is_there() {
+    fn writes_are_blind_only_if_they_ignore_the_current_value() {
         let words = |text: &str| text.split(' ').map(ByteString::from).collect::<Vec<_>>();
         let adds = |text: &str| only_adds(&Call::Command(words(text)).to_write());
         let all = ["SET k v EX 9", "INCR k", "RPUSH l a", "XADD s * f v", "XADD s MAXLEN 9 * f v", "zadd z 1 m"];
@@ -109,7 +109,7 @@ mod tests {
     }
 
     #[test]
-    fn only_what_leaves_the_same_is_repeated() {
+    fn only_unconditional_overwrites_without_watch_are_idempotent() {
         let words = |text: &str| text.split(' ').map(ByteString::from).collect::<Vec<_>>();
         let alone = |text: &str| Call::Command(words(text)).may_be_repeated();
         let together = |texts: &[&str]| {

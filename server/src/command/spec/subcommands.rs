@@ -238,7 +238,7 @@ mod tests {
     }
 
     #[test]
-    fn no_text_of_a_client_gets_into_the_list_of_clients() {
+    fn client_list_shows_only_known_subcommand_names() {
         let session = Session::without_connection();
         for (sub, shown) in
             [("LIST", "cmd=NULL|list "), ("x\nid=1 addr=10.0.0.1:1", "cmd=NULL "), ("ID", "cmd=NULL|id ")]

@@ -193,7 +193,7 @@ mod tests {
     }
 
     #[test]
-    fn the_first_to_run_out_of_all_that_are_needed_counts() {
+    fn expiry_is_the_earlier_of_the_certificate_and_its_longest_lived_ca() {
         let directory = tempfile::tempdir().expect("a directory");
         let of_year = |year| date_time_ymd(year, 1, 1).unix_timestamp() as u64;
         let (issuer, ca) = authority(2040);
@@ -225,7 +225,7 @@ mod tests {
     }
 
     #[test]
-    fn it_is_said_a_month_before() {
+    fn expiry_warning_starts_30_days_ahead() {
         let expiry_of = |days: u64| RunsOut {
             shown_to: "nodes",
             path: PathBuf::from("node.pem"),

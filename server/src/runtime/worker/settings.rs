@@ -70,7 +70,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn no_write_is_repeated_where_locks_ask_a_quorum() {
+    fn conditional_quorum_disables_write_retries() {
         assert_eq!(
             [0, 1, 2].map(|setting| repeats(setting, false)),
             [RetryPolicy::Never, RetryPolicy::IfEnded, RetryPolicy::IfGone]

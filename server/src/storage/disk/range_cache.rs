@@ -403,7 +403,7 @@ mod tests {
     }
 
     #[test]
-    fn a_scan_finds_what_the_store_holds_after_any_edits_evictions_and_failures() {
+    fn cached_scan_matches_the_store_after_random_edits_evictions_and_errors() {
         for seed in 0..100 {
             let (mut random, mut cached) = (fastrand::Rng::with_seed(seed), Cached::small());
             // Zeros make keys that are each other's immediate successors.
@@ -430,7 +430,7 @@ mod tests {
     }
 
     #[test]
-    fn a_job_costs_a_few_steps_in_the_store_whatever_the_backlog_and_history() {
+    fn queue_pop_costs_constant_store_steps_regardless_of_backlog_and_tombstones() {
         for (direction, backlog) in [Direction::Ascending, Direction::Descending]
             .into_iter()
             .zip([0, 0])
@@ -460,7 +460,7 @@ mod tests {
     }
 
     #[test]
-    fn a_range_in_use_outlives_those_that_were_scanned_once() {
+    fn eviction_keeps_a_hot_range_and_drops_ranges_scanned_once() {
         let mut cached = Cached::small();
         (0..=u8::MAX).for_each(|job| cached.edit(&[0, job], None));
         for other in 1..=100 {

@@ -230,7 +230,7 @@ mod tests {
 
     /// Beyond the prefix there may be any number of tombstones.
     #[test]
-    fn no_scan_looks_beyond_its_prefix() {
+    fn engine_scans_stay_within_the_prefix() {
         let watched = Arc::new(Watched::default());
         let view = Disk::reading(Arc::clone(&watched) as Arc<dyn Engine>);
         let mut visit = |_: &[u8], _: &[u8]| std::ops::ControlFlow::Continue(());
@@ -246,7 +246,7 @@ mod tests {
     }
 
     #[test]
-    fn the_cells_of_a_key_are_scanned_in_the_engine_once_and_by_every_scrub() {
+    fn repeated_cell_scan_uses_the_range_cache_and_uncached_scan_bypasses_it() {
         let watched = Arc::new(Watched::default());
         let mut view = Disk::reading(Arc::clone(&watched) as Arc<dyn Engine>);
         let mut found = Vec::new();
@@ -265,7 +265,7 @@ mod tests {
 
     /// Otherwise a node without data could lose its member list in a power loss, and start a cluster of its own.
     #[test]
-    fn a_record_of_the_node_itself_is_synced_though_no_client_writes() {
+    fn node_metadata_record_is_synced_once_without_client_writes() {
         let watched = Arc::new(Watched::default());
         let (jobs, queue) = channel();
         let mut writer = writer(Arc::clone(&watched) as Arc<dyn Engine>, Durability::Interval);
@@ -277,7 +277,7 @@ mod tests {
     }
 
     #[test]
-    fn of_pieces_that_are_written_together_the_last_edit_of_a_record_counts() {
+    fn last_edit_of_a_record_wins_within_a_group_commit() {
         let records = crate::storage::engine::open(crate::storage::engine::EngineKind::Memory, "".as_ref()).unwrap();
         let mut writer = writer(Arc::clone(&records), Durability::None);
         let (old, new) = (Some(b"old".to_vec()), Some(b"new".to_vec()));

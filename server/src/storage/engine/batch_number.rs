@@ -93,7 +93,7 @@ mod tests {
     use crate::storage::engine::envelope;
 
     #[test]
-    fn a_note_reads_back_and_nothing_else_is_one() {
+    fn batch_info_round_trips_and_wrong_lengths_are_rejected() {
         let note = Note { store: 7, number: 1 << 40, place: 3, synced: 2 };
         let mut record = Vec::new();
         envelope::seal(NOTE, &note.encode(), &mut record);

@@ -31,7 +31,7 @@ mod tests {
     use super::{seal, unseal};
 
     #[test]
-    fn a_record_that_was_changed_in_any_bit_or_moved_is_none() {
+    fn unseal_rejects_a_flipped_bit_truncation_or_wrong_key() {
         let mut record = Vec::new();
         seal(b"key", b"value", &mut record);
         assert_eq!(record, b"value\xe6\xf3\x55\xc6", "the bytes on disk");

@@ -271,7 +271,7 @@ mod tests {
 
     /// The first large value has the tree opened anew, between two writes.
     #[test]
-    fn what_is_written_before_and_after_the_first_large_value_is_there() {
+    fn records_survive_the_reopen_after_the_first_large_value() {
         let folder = tempfile::tempdir().unwrap();
         let values = [vec![1; 10], vec![2; LARGE_BYTES + 1], vec![3; 10], vec![4; LARGE_BYTES + 1]];
         let is_there = |engine: &Fjall| {

@@ -245,7 +245,7 @@ mod tests {
 
     /// A missing ledger is damage, not a sign of another release.
     #[test]
-    fn records_whose_ledger_is_gone_are_damaged() {
+    fn missing_ledger_is_reported_as_damage() {
         for (kind, name) in [(EngineKind::Fjall, "records"), (EngineKind::Redb, "records.redb")] {
             let folder = tempfile::tempdir().unwrap();
             let engine = open(kind, folder.path()).unwrap();
@@ -258,7 +258,7 @@ mod tests {
     }
 
     #[test]
-    fn of_two_slots_one_may_be_lost() {
+    fn ledger_survives_one_corrupt_slot_but_not_two() {
         let folder = tempfile::tempdir().unwrap();
         let records = folder.path().join("records");
         let ledger = HighWater::create(&records).unwrap();
@@ -283,7 +283,7 @@ mod tests {
     }
 
     #[test]
-    fn an_empty_folder_and_a_beginning_that_was_interrupted_are_begun_in() {
+    fn open_creates_a_ledger_in_an_empty_folder_or_after_an_interrupted_creation() {
         let folder = tempfile::tempdir().unwrap();
         let records = folder.path().join("records");
         std::fs::create_dir(&records).unwrap();
@@ -296,7 +296,7 @@ mod tests {
     }
 
     #[test]
-    fn records_of_another_release_have_none() {
+    fn old_records_without_a_ledger_are_reported_as_another_release() {
         let folder = tempfile::tempdir().unwrap();
         let records = folder.path().join("records");
         std::fs::create_dir(&records).unwrap();

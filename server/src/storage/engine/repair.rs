@@ -177,7 +177,7 @@ mod tests {
     use crate::storage::engine::{is_refilled, open, set_filled};
 
     #[test]
-    fn a_mending_that_was_interrupted_between_two_names_is_brought_to_its_end() {
+    fn open_completes_or_discards_a_repair_interrupted_between_renames() {
         let folder = tempfile::tempdir().unwrap();
         let write = |value: &[u8]| {
             let engine = open(EngineKind::Fjall, folder.path()).unwrap();
@@ -197,7 +197,7 @@ mod tests {
     /// The mark must precede the rename. After a kill in between, the next repair would take partial partitions for
     /// whole ones.
     #[test]
-    fn mended_records_say_that_others_fill_them_from_the_beginning() {
+    fn bootstrap_marker_survives_an_interrupted_repair_until_cleared() {
         let (folder, kind) = (tempfile::tempdir().unwrap(), EngineKind::Fjall);
         let (records, mended) = (folder.path().join("records"), folder.path().join("records.mended"));
         for others_fill in [true, false] {
@@ -213,7 +213,7 @@ mod tests {
 
     /// A damaged block whose records have all been overwritten must not cost the newer records in its range.
     #[test]
-    fn beside_a_damaged_block_what_other_tables_have_is_kept() {
+    fn repair_keeps_newer_records_in_the_key_range_of_a_damaged_block() {
         let (folder, kind) = (tempfile::tempdir().unwrap(), EngineKind::Fjall);
         let key = |n: u32| format!("K{n:04}").into_bytes();
         for (step, value) in [(1, [b'o'; 100]), (2, [b'n'; 100]), (4, [b'j'; 100])] {

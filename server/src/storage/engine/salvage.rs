@@ -278,7 +278,7 @@ mod tests {
     }
 
     #[test]
-    fn everything_outside_the_holes_is_kept_and_the_holes_are_named() {
+    fn salvage_keeps_all_readable_records_and_reports_unreadable_ranges() {
         let key = |n: u32| [b"K\0".as_slice(), &n.wrapping_mul(0x9e37_79b9).to_be_bytes(), b"user"].concat();
         let mut records = BTreeMap::new();
         for n in 0..5_000 {
@@ -305,7 +305,7 @@ mod tests {
 
     /// A page whose keys are damaged has records under them that are not whole, and an end that cannot be read.
     #[test]
-    fn a_walk_gets_past_records_that_are_not_whole_and_end_in_a_hole() {
+    fn salvage_resumes_after_corrupt_records_followed_by_an_unreadable_range() {
         let key = |n: u32| [b"K".as_slice(), &n.to_be_bytes()].concat();
         let mut records = BTreeMap::new();
         for n in 0..100 {
@@ -324,7 +324,7 @@ mod tests {
     }
 
     #[test]
-    fn the_middle_is_between() {
+    fn midpoint_of_two_keys_is_their_average() {
         assert_eq!(halfway(&[1], &[2], 2), [1, 128]);
         assert_eq!(halfway(&[], &[255], 1), [127]);
         assert_eq!(halfway(&[255, 255], &[255, 255], 2), [255, 255]);

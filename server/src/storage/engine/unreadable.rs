@@ -80,7 +80,7 @@ mod tests {
     use crate::storage::engine::EngineError;
 
     #[test]
-    fn what_a_disk_has_lost_is_damage_and_what_the_system_refuses_is_not() {
+    fn media_errors_count_as_damage_and_resource_errors_do_not() {
         let error = |errno: rustix::io::Errno| EngineError::from(io::Error::from(errno));
         assert!(matches!(error(rustix::io::Errno::IO), EngineError::Damaged(_)));
         assert!(matches!(error(rustix::io::Errno::UCLEAN), EngineError::Damaged(_)));
@@ -89,7 +89,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_is_copied_whole() {
+    fn readable_file_is_copied_and_read_unchanged() {
         let folder = tempfile::tempdir().unwrap();
         let bytes: Vec<u8> = (0..PIECE_BYTES + 5_000).map(|at| at as u8).collect();
         std::fs::write(folder.path().join("file"), &bytes).unwrap();
@@ -100,7 +100,7 @@ mod tests {
 
     /// The kernel gives a process its own memory as a file, and an error of the device where there is none.
     #[test]
-    fn what_cannot_be_read_is_filled_up() {
+    fn unreadable_sectors_are_replaced_with_filler() {
         let file = File::open("/proc/self/mem").unwrap();
         let here = Box::new([7_u8; SECTOR_BYTES]);
         assert!(file.read_exact_at(&mut [0], 0).is_err_and(|why| is_unreadable(&why)));

@@ -145,11 +145,11 @@ fn try_flips(kind: EngineKind) {
 }
 
 #[test]
-fn no_flipped_bit_changes_or_hides_a_record_of_fjall_without_a_word() {
+fn bit_flip_in_fjall_never_changes_or_hides_a_record_silently() {
     try_flips(EngineKind::Fjall);
 }
 
 #[test]
-fn no_flipped_bit_changes_or_hides_a_record_of_redb_without_a_word() {
+fn bit_flip_in_redb_never_changes_or_hides_a_record_silently() {
     try_flips(EngineKind::Redb);
 }

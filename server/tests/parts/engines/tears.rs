@@ -18,7 +18,7 @@ const SECTOR: usize = 512;
 /// Batches with values of several pages. Then one more is written, behind the back of the ledger: nobody was promised
 /// it.
 #[test]
-fn a_torn_unacknowledged_tail_opens_without_it_whichever_of_its_pages_are_missing() {
+fn torn_unacknowledged_batch_is_dropped_at_open_for_any_missing_page() {
     for (value_bytes, seed) in [(100, 1), (64 * 1024, 2)] {
         let folder = folder_in_memory();
         let engine = opened(EngineKind::Fjall, folder.path());
@@ -87,7 +87,7 @@ fn read_log(folder: &Path) -> Vec<u8> {
 /// Of the sectors that were written since the last sync any may have reached the disk, in any order, whole or in part. This
 /// is why the simulator's disks lose nothing but whole batches from the end.
 #[test]
-fn whichever_unsynced_sectors_are_lost_or_torn_the_batches_up_to_some_one_are_left() {
+fn lost_or_torn_unsynced_sectors_leave_a_prefix_of_the_batches() {
     for kind in ON_DISK {
         let (folder, synced, mut random) = (folder_in_memory(), folder_in_memory(), fastrand::Rng::with_seed(5));
         let engine = opened(kind, folder.path());
@@ -134,7 +134,7 @@ fn whichever_unsynced_sectors_are_lost_or_torn_the_batches_up_to_some_one_are_le
 
 /// The same tail, once the batch was acknowledged, is damage.
 #[test]
-fn an_acknowledged_batch_that_is_torn_is_missed() {
+fn torn_acknowledged_batch_is_reported_as_damage() {
     for kind in ON_DISK {
         let folder = folder_in_memory();
         let engine = opened(kind, folder.path());
@@ -154,7 +154,7 @@ fn an_acknowledged_batch_that_is_torn_is_missed() {
 
 /// Whole files of the store as they were earlier, or gone.
 #[test]
-fn a_store_that_has_lost_what_it_wrote_last_is_not_opened_as_if_it_had_not() {
+fn store_older_than_its_ledger_is_reported_as_damaged() {
     for kind in ON_DISK {
         let (folder, earlier) = (folder_in_memory(), folder_in_memory());
         for n in 0..3_u8 {
@@ -175,7 +175,7 @@ fn a_store_that_has_lost_what_it_wrote_last_is_not_opened_as_if_it_had_not() {
 
 /// A node is killed between a batch and its ledger entry, restarts, and stops without writing. The store is healthy.
 #[test]
-fn a_start_that_ends_before_it_writes_leaves_a_store_whose_ledger_was_one_behind_as_it_was() {
+fn store_with_its_ledger_one_batch_behind_reopens_repeatedly_without_writes() {
     for kind in ON_DISK {
         let folder = tempfile::tempdir().unwrap();
         let engine = opened(kind, folder.path());

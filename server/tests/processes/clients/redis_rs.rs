@@ -133,7 +133,7 @@ fn messages(node: &Process, protocol: ProtocolVersion) {
 }
 
 #[test]
-fn redis_rs_with_one_node() {
+fn redis_rs_works_on_one_node_with_an_acl_user() {
     let data = tempfile::tempdir().expect("a directory");
     let node = Process::serve(data.path(), &["--requirepass", "root"]);
     let mut root = node.client();
@@ -155,7 +155,7 @@ fn redis_rs_with_one_node() {
 }
 
 #[test]
-fn redis_rs_with_three_nodes_of_which_one_is_killed() {
+fn redis_rs_cluster_client_loses_no_acknowledged_write_when_a_node_is_killed() {
     let data = tempfile::tempdir().expect("a directory");
     let [a, b, mut c] = three_nodes(data.path());
     for protocol in [ProtocolVersion::RESP2, ProtocolVersion::RESP3] {

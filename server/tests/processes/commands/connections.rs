@@ -7,7 +7,7 @@ use crate::support::{Client, Process, request};
 
 /// Commands that read and then write had two rounds, and whatever was sent behind them overtook the second one.
 #[test]
-fn what_is_sent_behind_a_command_of_several_rounds_sees_what_it_did_from_any_node() {
+fn pipelined_command_sees_the_effect_of_an_earlier_multi_round_command() {
     let three = Three::start();
     for at in 0..3 {
         let mut client = three.client(at);
@@ -40,7 +40,7 @@ fn what_is_sent_behind_a_command_of_several_rounds_sees_what_it_did_from_any_nod
 }
 
 #[test]
-fn a_monitor_that_does_not_read_is_let_go_and_costs_others_nothing() {
+fn monitor_that_does_not_read_is_disconnected() {
     let (node, _data) = alone();
     let mut monitor = node.client();
     assert_eq!(monitor.run("MONITOR"), "OK");
@@ -66,7 +66,7 @@ fn a_monitor_that_does_not_read_is_let_go_and_costs_others_nothing() {
 }
 
 #[test]
-fn whoever_waits_is_told_from_any_node_and_takes_nothing_when_gone() {
+fn blpop_wakes_on_a_push_at_any_node_and_pops_nothing_after_a_disconnect() {
     let three = Three::start();
     let mut waiting = three.client(2);
     waiting.send(&request(&["BLPOP", "jobs", "10"]));
@@ -89,7 +89,7 @@ fn whoever_waits_is_told_from_any_node_and_takes_nothing_when_gone() {
 
 /// If all blocked clients were woken at once, the quickest would get every job.
 #[test]
-fn who_has_waited_longest_is_served_first() {
+fn blocked_clients_are_served_in_fifo_order() {
     let data = tempfile::tempdir().unwrap();
     let node = Process::serve(data.path(), &["--workers", "2"]);
     let mut client = node.client();
@@ -117,7 +117,7 @@ fn who_has_waited_longest_is_served_first() {
 }
 
 #[test]
-fn whoever_waits_can_be_let_go() {
+fn client_unblock_releases_a_blocked_client() {
     let (node, _data) = alone();
     let (mut waiting, mut client) = (node.client(), node.client());
     let id = waiting.run("CLIENT ID");
@@ -137,7 +137,7 @@ fn whoever_waits_can_be_let_go() {
 
 /// Each of a hundred thousand keys was asked in its turn, and the time to wait began behind them.
 #[test]
-fn many_keys_are_waited_for_no_longer_than_was_said() {
+fn blpop_on_many_keys_honours_its_timeout() {
     let (node, _data) = alone();
     let mut client = node.client();
     let keys = (0..20_000).map(|n| format!("k{n}"));
@@ -148,7 +148,7 @@ fn many_keys_are_waited_for_no_longer_than_was_said() {
 }
 
 #[test]
-fn only_what_a_client_wants_answered_is_answered() {
+fn client_reply_off_and_skip_suppress_replies() {
     let (node, _data) = alone();
     let mut client = node.client();
     let commands = [
@@ -174,7 +174,7 @@ fn only_what_a_client_wants_answered_is_answered() {
 }
 
 #[test]
-fn clients_wait_while_they_are_paused() {
+fn client_pause_holds_commands_until_unpause_or_its_timeout() {
     let (node, _data) = alone();
     let (mut client, mut other) = (node.client(), node.client());
     assert_eq!(other.run("CLIENT PAUSE 600000 WRITE"), "OK");
@@ -197,7 +197,7 @@ fn clients_wait_while_they_are_paused() {
 }
 
 #[test]
-fn a_password_is_asked_for_before_anything_else() {
+fn requirepass_refuses_commands_and_large_requests_before_auth() {
     let data = tempfile::tempdir().unwrap();
     let node = Process::serve(data.path(), &["--in-memory", "--requirepass", "secret"]);
     let mut client = Client::connect(&node.address);
@@ -216,7 +216,7 @@ fn a_password_is_asked_for_before_anything_else() {
 
 /// Each of these waited for ever, or for a key of another type.
 #[test]
-fn a_key_of_another_type_keeps_no_blocked_client_from_what_is_there() {
+fn key_of_another_type_does_not_stall_a_blocked_pop() {
     let (node, _data) = alone();
     let mut client = node.client();
     for (waiting, others, given) in [
@@ -235,7 +235,7 @@ fn a_key_of_another_type_keeps_no_blocked_client_from_what_is_there() {
 
 /// `nc -N` closes its sending side after the last command. Commands after `EXEC` must still run.
 #[test]
-fn what_was_sent_before_the_client_closed_its_side_is_answered() {
+fn commands_after_exec_are_answered_on_a_half_closed_connection() {
     let (node, _data) = alone();
     for _ in 0..20 {
         let mut client = node.client();
@@ -248,7 +248,7 @@ fn what_was_sent_before_the_client_closed_its_side_is_answered() {
 
 /// A subscriber that keeps up must get every message, and its commands must be read meanwhile.
 #[test]
-fn who_is_told_much_misses_nothing_and_is_heard() {
+fn busy_subscriber_gets_every_message_and_can_still_unsubscribe() {
     const EACH: usize = 10_000;
     let (node, _data) = alone();
     let (mut follower, mut publisher) = (node.client(), node.client());

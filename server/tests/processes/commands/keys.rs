@@ -19,7 +19,7 @@ fn some_key_is_one_that_there_is() {
 }
 
 #[test]
-fn no_client_of_a_single_node_sees_half_a_flush() {
+fn flushall_is_atomic_on_a_single_node() {
     let data = tempfile::tempdir().unwrap();
     let node = Process::serve(data.path(), &["--durability", "interval", "--workers", "1"]);
     let (mut client, mut other) = (node.client(), node.client());
@@ -34,7 +34,7 @@ fn no_client_of_a_single_node_sees_half_a_flush() {
 }
 
 #[test]
-fn keys_that_have_ended_are_counted_when_they_are_removed() {
+fn expired_keys_stat_counts_expiries_until_resetstat() {
     let (node, _data) = alone();
     let mut client = node.client();
     (0..3).for_each(|n| drop(client.run(&format!("SET ended{n} v PX 1"))));
@@ -55,7 +55,7 @@ fn reads_are_counted_as_hits_and_misses() {
 /// Some clients take a cursor for a number with a floating point: rounded, SSCAN began anew for ever, and SCAN left keys
 /// out.
 #[test]
-fn every_cursor_is_a_number_that_all_clients_know_exactly() {
+fn scan_cursors_fit_exactly_in_a_double() {
     let (node, _data) = alone();
     let mut client = node.client();
     for n in 0..300 {
@@ -83,7 +83,7 @@ fn every_cursor_is_a_number_that_all_clients_know_exactly() {
 /// Commands that are carried out where their key is said nothing of one that had ended, and were answered with an
 /// error.
 #[test]
-fn what_has_ended_is_nothing_to_look_at() {
+fn expired_collections_read_as_empty() {
     let (node, _data) = alone();
     let mut client = node.client();
     for command in
@@ -104,7 +104,7 @@ fn what_has_ended_is_nothing_to_look_at() {
 
 /// One long name among many made draws give far fewer than there were; and each draw made the whole order anew.
 #[test]
-fn draws_by_chance_give_as_many_as_are_wanted() {
+fn srandmember_and_spop_return_the_requested_count_despite_a_long_member() {
     let (node, _data) = alone();
     let mut client = node.client();
     let names: Vec<String> = (0..2_000).map(|n| format!("m{n}")).chain(["x".repeat(16_000)]).collect();
@@ -124,7 +124,7 @@ fn draws_by_chance_give_as_many_as_are_wanted() {
 
 /// A forged dump with a name longer than the storage takes ended the process.
 #[test]
-fn what_restore_is_given_is_held_to_the_limits() {
+fn restore_and_sunionstore_enforce_size_limits() {
     let data = tempfile::tempdir().unwrap();
     let node = Process::serve(data.path(), &["--max-value-bytes", "65536"]);
     let mut client = node.client();
@@ -160,7 +160,7 @@ fn what_restore_is_given_is_held_to_the_limits() {
 }
 
 #[test]
-fn small_things_that_were_wrong_once() {
+fn regressions_of_lmove_ttl_negative_zero_slowlog_auth_hrandfield_and_sort() {
     let (node, _data) = alone();
     let mut client = node.client();
     client.run("RPUSH l a");

@@ -6,7 +6,7 @@ use super::{Three, alone, pipeline};
 use crate::support::{Client, Process, request};
 
 #[test]
-fn wait_counts_the_owners_that_hold_whatever_was_written_last() {
+fn wait_counts_the_owners_that_hold_the_last_write() {
     let three = Three::start();
     let mut client = three.client(0);
     let writes = ["SET k v", "MSET k v l w", "INCR n", "LPUSH q x", "DEL k l"];
@@ -28,7 +28,7 @@ fn wait_counts_the_owners_that_hold_whatever_was_written_last() {
 
 /// Two sides of a partition each grant a lock, and so may an owner that comes back before it has heard of it.
 #[test]
-fn with_a_quorum_for_conditions_a_lock_is_granted_once() {
+fn conditional_quorum_grants_a_lock_only_once_across_a_netsplit() {
     let three = Three::start();
     let (mut at_a, mut at_b) = (three.client(0), three.client(1));
     at_a.run("DOT.FAULT CUT a");
@@ -62,7 +62,7 @@ fn with_a_quorum_for_conditions_a_lock_is_granted_once() {
 
 #[test]
 #[ignore = "long: restarts nodes or waits for timeouts"]
-fn a_node_in_memory_is_told_apart_from_those_with_a_disk() {
+fn in_memory_node_does_not_count_towards_dw_or_waitaof() {
     let data = tempfile::tempdir().unwrap();
     let a = Process::serve(&data.path().join("a"), &["--name", "a", "--engine", "memory"]);
     let mut client = a.client();
@@ -139,7 +139,7 @@ fn waitaof_counts_the_owners_that_have_the_last_write_on_disk() {
 }
 
 #[test]
-fn a_value_written_with_a_context_may_be_given_time() {
+fn dot_set_sets_keeps_and_validates_a_ttl() {
     let (node, _data) = alone();
     let mut client = node.client();
     let ttl = |client: &mut Client| client.run("TTL k").parse::<i64>().unwrap();
@@ -190,7 +190,7 @@ fn dot_status_shows_the_background_tasks() {
 }
 
 #[test]
-fn dot_status_tells_how_the_node_stands() {
+fn dot_status_reports_health_before_during_and_after_a_netsplit() {
     let three = Three::start();
     let mut a = three.client(0);
     a.run("SET k v");
@@ -228,7 +228,7 @@ fn dot_status_tells_how_the_node_stands() {
 }
 
 #[test]
-fn siblings_are_waited_for_and_decided_between() {
+fn dot_poll_wakes_on_a_write_and_dot_resolve_merges_siblings() {
     let three = Three::start();
     let (mut a, mut b) = (three.client(0), three.client(1));
     assert_eq!(b.run("SET n 5"), "OK");
@@ -253,7 +253,7 @@ fn siblings_are_waited_for_and_decided_between() {
 }
 
 #[test]
-fn a_queue_kept_on_two_sides_of_a_cut_loses_nothing_and_doubles_nothing() {
+fn pushes_and_increments_on_both_sides_of_a_netsplit_merge_exactly_once() {
     let three = Three::start();
     let (mut a, mut b) = (three.client(0), three.client(1));
     a.run("RPUSH q 0");
@@ -282,7 +282,7 @@ fn a_queue_kept_on_two_sides_of_a_cut_loses_nothing_and_doubles_nothing() {
 }
 
 #[test]
-fn a_member_of_a_sorted_set_is_shown_and_removed_with_its_context() {
+fn dot_get_and_dot_del_work_on_a_sorted_set_member() {
     let (node, _data) = alone();
     let mut client = node.client();
     client.run("ZADD z 1.5 m 2 n");
@@ -295,7 +295,7 @@ fn a_member_of_a_sorted_set_is_shown_and_removed_with_its_context() {
 }
 
 #[test]
-fn of_types_that_were_written_at_once_either_can_be_kept() {
+fn dot_resolve_type_keeps_either_of_two_concurrently_written_types() {
     let three = Three::start();
     let (mut at_a, mut at_b) = (three.client(0), three.client(1));
     at_a.run("DOT.FAULT CUT a");
@@ -332,7 +332,7 @@ fn of_types_that_were_written_at_once_either_can_be_kept() {
 /// A key is emptied from two sides, or deleted on one and given a TTL on the other. The leftover TTL must not expire a
 /// later write.
 #[test]
-fn a_deadline_that_has_lost_its_key_ends_no_later_one() {
+fn leftover_ttl_of_a_deleted_key_does_not_expire_a_later_write() {
     let three = Three::start();
     let (mut a, mut b) = (three.client(0), three.client(1));
     for write in ["RPUSH q x y", "EXPIRE q 1000", "SET n v", "SET kept v"] {
@@ -350,7 +350,7 @@ fn a_deadline_that_has_lost_its_key_ends_no_later_one() {
 }
 
 #[test]
-fn who_polls_a_value_is_told_that_it_has_gone() {
+fn dot_poll_wakes_when_the_key_is_deleted() {
     let (node, _data) = alone();
     let (mut client, mut polling) = (node.client(), node.client());
     client.run("SET k v");

@@ -6,7 +6,7 @@ use super::{Three, alone, pipeline};
 use crate::support::{Client, Process};
 
 #[test]
-fn with_one_slot_whatever_needs_keys_together_takes_any_keys_from_any_node() {
+fn one_slot_cluster_runs_multi_key_commands_on_any_keys_from_any_node() {
     let data = tempfile::tempdir().unwrap();
     let first = Process::serve(&data.path().join("a"), &["--name", "a", "--one-slot"]);
     first.client().run("SET before it-joined");
@@ -33,7 +33,7 @@ fn with_one_slot_whatever_needs_keys_together_takes_any_keys_from_any_node() {
 }
 
 #[test]
-fn a_transaction_takes_commands_that_have_keys_in_one_slot_and_says_what_it_does_not_take() {
+fn transaction_refuses_keyless_commands_unsafe_cross_slot_use_and_inner_dot_with() {
     let data = tempfile::tempdir().expect("a directory");
     let nodes = crate::support::three_nodes(data.path());
     let mut client = nodes[0].client();
@@ -75,7 +75,7 @@ fn a_transaction_takes_commands_that_have_keys_in_one_slot_and_says_what_it_does
 }
 
 #[test]
-fn a_transaction_of_many_slots_is_carried_out_from_any_node_and_knows_its_scripts() {
+fn cross_slot_transaction_runs_in_order_and_finds_loaded_scripts() {
     let three = Three::start();
     let mut client = three.client(1);
     let script = client.run("SCRIPT LOAD return(redis.call('GET',KEYS[1]))");
@@ -90,7 +90,7 @@ fn a_transaction_of_many_slots_is_carried_out_from_any_node_and_knows_its_script
 
 /// The write was refused after what had ended was removed, half of which stayed: the key was back, for good.
 #[test]
-fn a_refusal_within_a_transaction_leaves_what_has_ended_as_it_was() {
+fn refused_write_in_a_transaction_does_not_revive_an_expired_key() {
     let (node, _data) = alone();
     let mut client = node.client();
     let big = vec![b'x'; 14 * 1024 * 1024];
@@ -106,7 +106,7 @@ fn a_refusal_within_a_transaction_leaves_what_has_ended_as_it_was() {
 }
 
 #[test]
-fn a_script_takes_no_more_time_memory_or_liberty_than_it_is_given() {
+fn scripts_stay_within_their_time_memory_and_sandbox_limits() {
     let (node, _data) = alone();
     let mut client = node.client();
     client.run("CONFIG SET lua-time-limit 200");
@@ -192,7 +192,7 @@ fn a_script_takes_no_more_time_memory_or_liberty_than_it_is_given() {
 
 /// A library is the cluster's: it outlives FLUSHALL, and a node that starts again.
 #[test]
-fn functions_that_were_loaded_at_one_node_are_called_at_every_other() {
+fn loaded_functions_reach_every_node_and_survive_flushall_and_a_restart() {
     let mut three = Three::start();
     let code = "#!lua name=counts\nredis.register_function('twice', function(keys) \
                 return redis.call('INCRBY', keys[1], 2) end)";
@@ -216,7 +216,7 @@ fn functions_that_were_loaded_at_one_node_are_called_at_every_other() {
 
 /// redis-py sends every pipeline as a transaction. An `MSET` that lacks a value must not discard the rest.
 #[test]
-fn a_command_of_a_transaction_that_is_wrong_keeps_none_of_the_others_back() {
+fn runtime_error_in_a_transaction_does_not_abort_its_other_commands() {
     let (node, _data) = alone();
     let mut client = node.client();
     for (refused, why) in [("MSET a b c", "ERR wrong number"), ("BITOP NOT a b c", "ERR BITOP")] {
@@ -235,7 +235,7 @@ fn a_command_of_a_transaction_that_is_wrong_keeps_none_of_the_others_back() {
 
 /// In a transaction, an unreadable key must not be taken for a missing one and stored as such.
 #[test]
-fn sort_looks_at_keys_of_other_slots_in_a_transaction_too() {
+fn sort_by_and_get_read_other_slots_in_a_transaction() {
     let data = tempfile::tempdir().expect("a directory");
     let nodes = crate::support::three_nodes(data.path());
     let mut client = nodes[0].client();
@@ -248,7 +248,7 @@ fn sort_looks_at_keys_of_other_slots_in_a_transaction_too() {
 
 /// Two of these need more stack slots than the interpreter has, and one a hundred gigabytes.
 #[test]
-fn scripts_that_hand_the_server_thousands_of_things_are_refused() {
+fn scripts_with_thousands_of_arguments_or_functions_are_refused() {
     let (node, _data) = alone();
     let mut client = node.client();
     client.run("CONFIG SET lua-time-limit 20000");

@@ -94,7 +94,7 @@ fn check_replicas(directory: &Path) {
 }
 
 #[test]
-fn data_of_nodes_devices_and_durable_replicas_opens_whole() {
+fn archived_data_of_nodes_devices_and_durable_replicas_opens_without_loss() {
     let data = tempfile::tempdir().unwrap();
     extract(RELEASE, data.path(), &[]);
     check_all(data.path());
@@ -102,7 +102,7 @@ fn data_of_nodes_devices_and_durable_replicas_opens_whole() {
 
 #[test]
 #[ignore = "needs the builds of the releases"]
-fn data_that_the_released_programs_write_now_opens_whole() {
+fn data_freshly_written_by_0_2_opens_without_loss() {
     let data = tempfile::tempdir().unwrap();
     write_all(data.path());
     keep_data(data.path());

@@ -139,7 +139,7 @@ fn upgrade_under_load(release: Release) {
 
 #[test]
 #[ignore = "needs the builds of the releases"]
-fn a_ttl_of_this_release_outlasts_an_append_by_the_earlier_one() {
+fn ttl_set_by_this_release_survives_an_append_on_0_1() {
     let data = tempfile::tempdir().unwrap();
     let old = serve(&released(), &data.path().join("old"), &["--name", "old"]);
     let new = Process::serve(&data.path().join("new"), &["--name", "new", "--join", &old.peer_address()]);
@@ -157,7 +157,7 @@ fn a_ttl_of_this_release_outlasts_an_append_by_the_earlier_one() {
 
 #[test]
 #[ignore = "needs the builds of the releases"]
-fn what_the_earlier_release_cannot_store_is_refused_while_it_is_a_member() {
+fn features_that_0_1_cannot_store_are_refused_while_it_is_a_member() {
     let data = tempfile::tempdir().unwrap();
     let old = serve(&released(), &data.path().join("old"), &["--name", "old"]);
     let new = Process::serve(&data.path().join("new"), &["--name", "new", "--join", &old.peer_address()]);

@@ -66,7 +66,7 @@ fn categories(of: &mut Speaker) -> BTreeMap<String, Vec<String>> {
 
 #[test]
 #[ignore = "needs redis-server"]
-fn commands_are_in_the_same_categories() {
+fn acl_categories_of_commands_match_redis() {
     let (dotted, _data, redis) = both();
     let (mut ours, mut theirs) = (Speaker::new(&dotted.address, 2), Speaker::new(&redis.address, 2));
     let (here, there) = (categories(&mut ours), categories(&mut theirs));
@@ -90,7 +90,7 @@ fn commands_are_in_the_same_categories() {
 
 #[test]
 #[ignore = "needs redis-server"]
-fn the_same_is_permitted() {
+fn acl_dryrun_verdicts_match_redis() {
     let (dotted, _data, redis) = both();
     let (mut ours, mut theirs) = (Speaker::new(&dotted.address, 2), Speaker::new(&redis.address, 2));
     let (here, there) = (categories(&mut ours), categories(&mut theirs));

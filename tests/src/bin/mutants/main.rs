@@ -490,7 +490,7 @@ mod tests {
 
     /// Two had gone stale with a rename, and nobody ran the command.
     #[test]
-    fn every_guard_stands_once_where_it_is_said_to() {
+    fn every_mutant_pattern_occurs_exactly_once_in_its_file() {
         let root = Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("the workspace");
         for mutant in MUTANTS.iter().chain(super::rules::RULES) {
             let text = std::fs::read_to_string(root.join(mutant.file)).expect(mutant.file);

@@ -265,25 +265,25 @@ impl Model for Removals {
 
 #[test]
 #[ignore = "long: explores every order of events"]
-fn removals_reach_everybody_and_nothing_else_goes() {
+fn removals_converge_and_remove_only_the_values_they_saw() {
     assert!(assert_holds(Removals { without: &[] }) > 10_000);
 }
 
 /// What the simulator found: a reader has the new value only, and then the old one from who is behind.
 #[test]
 #[ignore = "long: explores every order of events"]
-fn who_reads_ahead_of_the_clock_and_forgets_has_a_forerunner_beside() {
+fn read_repair_without_a_residual_leaves_a_replaced_value_as_a_sibling() {
     assert_fails(Removals { without: &[Guard::ReadersRemember] }, NO_FORERUNNER);
 }
 
 #[test]
 #[ignore = "long: explores every order of events"]
-fn what_an_event_had_seen_comes_back_if_it_is_not_remembered() {
+fn delta_without_a_residual_lets_replaced_values_return() {
     assert_fails(Removals { without: &[Guard::SeenIsRemembered] }, AN_END);
 }
 
 #[test]
 #[ignore = "long: explores every order of events"]
-fn a_removal_of_everything_reaches_cells_that_nothing_else_has_touched() {
+fn clear_diverges_unless_anti_entropy_syncs_all_cells() {
     assert_fails(Removals { without: &[Guard::EverythingComesWhole] }, AN_END);
 }

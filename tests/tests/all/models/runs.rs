@@ -246,26 +246,26 @@ const ONE_EVENT: Runs = Runs { events: 1, losses: 1, without: &[] };
 
 #[test]
 #[ignore = "long: explores every order of events"]
-fn runs_that_are_over_are_counted_and_nothing_of_them_is_missed() {
+fn sealing_a_retired_incarnation_misses_none_of_its_events() {
     assert!(assert_holds(ONE_EVENT) > 10_000);
 }
 
 /// The words of before a disk was lost would do no harm if nobody had taken anything since, and the other way round.
 #[test]
 #[ignore = "long: explores every order of events"]
-fn who_goes_on_taking_from_a_run_has_more_than_it_had_said() {
+fn sealing_misses_events_if_nodes_report_before_fencing() {
     let without = &[Guard::FencedBySpeakers, Guard::WordsOfThisPicture];
     assert_fails(Runs { without, ..ONE_EVENT }, LACKS_NOTHING);
 }
 
 #[test]
 #[ignore = "long: explores every order of events"]
-fn what_only_one_that_stands_in_has_is_missed_if_it_need_not_speak() {
+fn sealing_misses_events_if_stand_ins_need_not_report() {
     assert_fails(Runs { without: &[Guard::EverybodySpeaks], ..ONE_EVENT }, LACKS_NOTHING);
 }
 
 #[test]
 #[ignore = "long: explores every order of events"]
-fn a_run_is_not_over_while_a_replica_lacks_something_of_it() {
+fn sealing_misses_events_if_reported_events_need_not_be_at_all_replicas() {
     assert_fails(Runs { without: &[Guard::AllIsAtAllReplicas], ..ONE_EVENT }, LACKS_NOTHING);
 }

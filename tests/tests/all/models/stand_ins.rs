@@ -458,76 +458,76 @@ const LOST_DISK: StandIns = StandIns { faults: Faults { crashes: 1, wipes: 1 }, 
 
 #[test]
 #[ignore = "long: explores every order of events"]
-fn a_stand_in_hands_over_what_replaces_what() {
+fn handoff_of_three_writes_to_one_cell_is_safe() {
     assert!((500_000..2_000_000).contains(&assert_holds(THREE_WRITES)));
 }
 
 #[test]
 #[ignore = "long: explores every order of events"]
-fn two_stand_ins_hand_over() {
+fn handoff_from_two_stand_ins_is_safe() {
     assert!((100_000..500_000).contains(&assert_holds(TWO_STAND_INS)));
 }
 
 #[test]
 #[ignore = "long: explores every order of events"]
-fn nodes_that_crash_lose_what_was_not_flushed_and_nothing_else() {
+fn crashes_lose_only_unflushed_writes() {
     assert!((100_000..2_000_000).contains(&assert_holds(CRASHES)));
 }
 
 #[test]
 #[ignore = "long: explores every order of events"]
-fn what_two_disks_had_survives_the_loss_of_one() {
+fn write_on_two_disks_survives_the_loss_of_one() {
     assert!((500_000..2_000_000).contains(&assert_holds(LOST_DISK)));
 }
 
 #[test]
 #[ignore = "long: explores every order of events"]
-fn a_stand_in_that_retires_before_every_owner_has_everything_loses_it_with_one_disk() {
+fn retiring_a_stand_in_before_every_owner_has_its_writes_loses_them_with_one_disk() {
     assert_fails(StandIns { without: Some(Guard::EveryOwner), ..LOST_DISK }, SAFE);
 }
 
 #[test]
 #[ignore = "long: explores every order of events"]
-fn a_stand_in_that_retires_on_what_owners_have_not_flushed_loses_it() {
+fn retiring_a_stand_in_before_owners_flush_loses_writes() {
     assert_fails(StandIns { without: Some(Guard::OnDisk), ..CRASHES }, SAFE);
 }
 
 #[test]
 #[ignore = "long: explores every order of events"]
-fn a_clock_that_is_flushed_without_its_cells_deletes_what_others_have() {
+fn flushing_the_clock_without_its_cells_loses_writes() {
     assert_fails(StandIns { without: Some(Guard::OneBatch), ..CRASHES }, TRUE);
     assert_fails(StandIns { without: Some(Guard::OneBatch), ..CRASHES }, SAFE);
 }
 
 #[test]
 #[ignore = "long: explores every order of events"]
-fn a_node_that_starts_again_as_the_same_actor_lets_a_dot_name_two_writes() {
+fn restart_without_a_new_incarnation_reuses_a_dot() {
     assert_fails(StandIns { without: Some(Guard::NewIncarnation), ..CRASHES }, ONE);
     assert_fails(StandIns { without: Some(Guard::NewIncarnation), ..CRASHES }, SAFE);
 }
 
 #[test]
 #[ignore = "long: explores every order of events"]
-fn a_stand_in_that_forgets_how_much_it_has_minted_lets_a_dot_name_two_writes() {
+fn stand_in_that_forgets_its_dot_counter_reuses_a_dot() {
     assert_fails(StandIns { without: Some(Guard::MintedIsKept), ..QUIET }, ONE);
     assert_fails(StandIns { without: Some(Guard::MintedIsKept), ..QUIET }, SAFE);
 }
 
 #[test]
 #[ignore = "long: explores every order of events"]
-fn a_delta_without_its_past_leaves_what_was_removed() {
+fn delta_without_its_causal_context_leaves_removed_values_live() {
     assert_fails(StandIns { without: Some(Guard::DeltaSaysPast), ..QUIET }, GONE);
 }
 
 #[test]
 #[ignore = "long: explores every order of events"]
-fn a_removal_that_is_forgotten_lets_a_late_message_bring_back_what_was_removed() {
+fn without_residuals_a_late_delta_revives_a_removed_value() {
     assert_fails(StandIns { without: Some(Guard::Residual), ..QUIET }, GONE);
 }
 
 #[test]
 #[ignore = "long: explores every order of events"]
-fn a_clock_that_counts_cells_that_have_not_come_loses_them() {
+fn advancing_the_clock_for_cells_not_yet_received_loses_writes() {
     assert_fails(StandIns { without: Some(Guard::CellsThatCame), ..CRASHES }, TRUE);
     assert_fails(StandIns { without: Some(Guard::CellsThatCame), ..CRASHES }, SAFE);
 }

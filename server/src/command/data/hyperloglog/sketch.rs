@@ -122,7 +122,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_sparse_value_is_read_only_if_its_runs_cover_every_register() {
+    fn sparse_redis_sketch_parses_only_if_its_runs_cover_every_register() {
         let with =
             |runs: &[u8]| Sketch::parse(&[b"HYLL\x01\0\0\0\0\0\0\0\0\0\0\0", runs].concat()).map(|it| it.estimate());
         assert_eq!(with(&[0x7f, 0xff]), Some(0));
@@ -134,7 +134,7 @@ mod tests {
     }
 
     quickcheck::quickcheck! {
-        fn any_value_is_refused_or_survives_being_written(encoding: bool, body: Vec<u8>) -> bool {
+        fn arbitrary_sketch_bytes_are_rejected_or_round_trip(encoding: bool, body: Vec<u8>) -> bool {
             let value = [&b"HYLL"[..], &[encoding.into()], &body].concat();
             Sketch::parse(&value).is_none_or(|sketch| Sketch::parse(&sketch.to_bytes()) == Some(sketch))
         }

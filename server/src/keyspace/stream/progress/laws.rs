@@ -127,6 +127,6 @@ impl Subject for Stream {
 }
 
 #[test]
-fn an_entry_is_unread_until_a_read_has_seen_it() {
+fn entry_stays_unread_across_merges_until_a_group_read_has_seen_it() {
     [Mode::Causal, Mode::States].into_iter().for_each(|mode| check::<Stream>(mode, 300));
 }

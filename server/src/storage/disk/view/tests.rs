@@ -72,7 +72,7 @@ fn step(view: &mut DiskView, model: &mut MemoryStore, seq: u64, random: &mut Rng
 }
 
 #[test]
-fn a_view_that_is_written_through_reads_like_a_map() {
+fn write_through_view_matches_a_map_model() {
     for seed in 0..20 {
         let (mut random, mut model) = (Rng::with_seed(seed), MemoryStore::new());
         let (written, progress) = channel();
@@ -116,7 +116,7 @@ fn last_segment(folder: &Path) -> std::path::PathBuf {
 }
 
 #[test]
-fn after_a_crash_the_records_are_those_of_some_batch_since_the_last_sync() {
+fn crash_recovers_to_a_batch_boundary_at_or_after_the_last_sync() {
     let runs = [(EngineKind::Fjall, "records", 0..8), (EngineKind::Redb, "records.redb", 8..10)];
     for (kind, folder, seed) in runs.into_iter().flat_map(|(kind, at, seeds)| seeds.map(move |seed| (kind, at, seed))) {
         let data = tempfile::tempdir_in("/dev/shm").or_else(|_| tempfile::tempdir()).unwrap();
@@ -160,7 +160,7 @@ fn after_a_crash_the_records_are_those_of_some_batch_since_the_last_sync() {
 }
 
 #[test]
-fn checkpointed_generations_are_evicted_and_others_are_not() {
+fn only_checkpointed_generations_are_evicted() {
     let mut view = Disk::reading(open(EngineKind::Memory, "".as_ref()).unwrap());
     view.limit_memory(30_000);
     for seq in 1..=1_000_u64 {

@@ -86,7 +86,7 @@ mod tests {
         b"\x01\x43\xd9\x94\x05\0\0\0\0\0\0\0\x05\x04\0\0\0\x05\0\0\0Lkeyvalue\x04\0\0\0\xff\xff\xff\xffMkey";
 
     #[test]
-    fn a_released_group_is_read_and_none_with_a_flipped_bit_or_another_number() {
+    fn released_group_format_decodes_and_a_flipped_bit_or_wrong_key_is_rejected() {
         let edits: Vec<Edit<'_>> = vec![(b"Lkey", Some(b"value")), (b"Mkey", None)];
         assert_eq!(decode(KEY, RELEASED), Some((&5_u64.to_be_bytes(), edits)));
         assert!(!is_whole_group(b"G\0\0\0\0\0\0\0\x08", RELEASED));
@@ -98,7 +98,7 @@ mod tests {
     }
 
     #[test]
-    fn only_groups_from_the_oldest_live_one_on_count() {
+    fn damaged_group_is_ignored_only_if_older_than_the_oldest_live_group() {
         let with = |number: u8| [(KEY.to_vec(), RELEASED.to_vec()), ([&KEY[..8], &[number]].concat(), vec![9])].into();
         assert!(unpack(&with(4), &mut Err).is_ok() && unpack(&with(5), &mut Err).is_err());
     }

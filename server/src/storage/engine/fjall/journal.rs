@@ -336,7 +336,7 @@ mod tests {
     }
 
     #[test]
-    fn our_reader_agrees_with_what_fjall_writes() {
+    fn journal_parser_reads_the_batches_that_fjall_writes() {
         let folder = tempfile::tempdir().unwrap();
         let (bytes, entry) = ten_batches(folder.path());
         let starts = starts(&bytes, entry.store);
@@ -349,7 +349,7 @@ mod tests {
     }
 
     #[test]
-    fn every_bit_of_a_journal_counts() {
+    fn flipped_bit_anywhere_in_a_journal_is_reported_as_damage() {
         let folder = tempfile::tempdir().unwrap();
         let (bytes, entry) = ten_batches(folder.path());
         let (records, journal) = (folder.path().join("records"), folder.path().join("records/1.jnl"));
@@ -363,7 +363,7 @@ mod tests {
     }
 
     #[test]
-    fn a_tail_is_torn_only_where_nothing_is_owed() {
+    fn broken_tail_is_a_torn_write_only_if_it_was_never_acknowledged() {
         let folder = tempfile::tempdir().unwrap();
         let (bytes, entry) = ten_batches(folder.path());
         let (records, journal) = (folder.path().join("records"), folder.path().join("records/1.jnl"));
@@ -384,7 +384,7 @@ mod tests {
     }
 
     #[test]
-    fn a_changed_order_is_put_right_and_other_damage_leaves_the_rest() {
+    fn repair_fixes_a_corrupt_sequence_number_and_drops_only_the_damaged_batch() {
         let folder = tempfile::tempdir().unwrap();
         let (bytes, entry) = ten_batches(folder.path());
         let (records, journal) = (folder.path().join("records"), folder.path().join("records/1.jnl"));
@@ -406,7 +406,7 @@ mod tests {
 
     /// A repair writes batches of a megabyte. A later flipped bit must not cost a whole one.
     #[test]
-    fn one_flipped_bit_costs_one_record_however_many_were_written_with_it() {
+    fn flipped_bit_loses_at_most_one_record_of_a_large_batch() {
         let folder = tempfile::tempdir().unwrap();
         let key = |n: usize| format!("K{n:03}").into_bytes();
         // Some are kept packed.
@@ -434,7 +434,7 @@ mod tests {
     }
 
     #[test]
-    fn the_only_batch_of_a_journal_was_not_torn_if_it_is_owed() {
+    fn corrupt_sole_batch_is_damage_only_if_it_was_acknowledged() {
         let folder = tempfile::tempdir().unwrap();
         let (mut bytes, entry) = journalled(folder.path(), &[vec![(b"K", Some(b"v")), (b"Ka", Some(b"w"))]]);
         let (records, journal) = (folder.path().join("records"), folder.path().join("records/1.jnl"));
@@ -453,7 +453,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_never_written_is_no_damage() {
+    fn empty_store_is_not_reported_as_damaged() {
         let folder = tempfile::tempdir().unwrap();
         drop(Fjall::open(folder.path()).unwrap());
         let entry = Entry::default();

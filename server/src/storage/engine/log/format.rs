@@ -173,7 +173,7 @@ mod tests {
     }
 
     #[test]
-    fn a_batch_reads_back_from_its_released_bytes() {
+    fn batch_keeps_its_released_encoding_and_round_trips() {
         let bytes = sealed(1);
         assert_eq!(&bytes[..22], b"\x01\x04\0\0\0\x05\0\0\0Kkeyvalue\n\xdcd\xee");
         let expected = CHANGES.into_iter().map(Item::Change).chain([Item::Commit { number: 7, synced: 5 }]);
@@ -182,7 +182,7 @@ mod tests {
     }
 
     #[test]
-    fn every_flipped_bit_costs_exactly_one_record() {
+    fn flipped_bit_loses_exactly_one_record() {
         let bytes = sealed(1);
         for bit in 0..bytes.len() * 8 {
             let mut flipped = bytes.clone();
@@ -193,13 +193,13 @@ mod tests {
     }
 
     #[test]
-    fn records_are_intact_only_in_their_place() {
+    fn checksum_rejects_a_record_at_another_offset_or_segment() {
         let is_unreadable = |bytes: &[u8]| items(bytes, 1).all(|(item, _)| matches!(item, Item::Unreadable(_)));
         assert!(is_unreadable(&sealed(2)) && is_unreadable(&[vec![9], sealed(1)].concat()));
     }
 
     quickcheck! {
-        fn random_bytes_hold_no_record(bytes: Vec<u8>, seed: u64) -> bool {
+        fn random_bytes_never_parse_as_a_record(bytes: Vec<u8>, seed: u64) -> bool {
             let small: Vec<u8> = bytes.iter().map(|byte| byte.saturating_sub(250)).collect();
             [bytes, small].iter().all(|bytes| items(bytes, seed).all(|(item, _)| matches!(item, Item::Unreadable(_))))
         }

@@ -37,116 +37,116 @@ const FOUND_HERE: &[Guard] =
 
 #[test]
 #[ignore = "long: explores every order of events"]
-fn one_replica_moves_away_and_back() {
+fn moving_one_replica_away_and_back_is_safe() {
     assert!((40_000..200_000).contains(&assert_holds(BACK_AND_FORTH)));
 }
 
 #[test]
 #[ignore = "long: explores every order of events"]
-fn one_replica_moves_on() {
+fn moving_one_replica_twice_is_safe() {
     assert!((100_000..1_000_000).contains(&assert_holds(ONWARD)));
 }
 
 #[test]
 #[ignore = "long: explores every order of events"]
-fn two_replicas_become_one_and_two_again() {
+fn shrinking_from_two_replicas_to_one_and_back_is_safe() {
     assert!((400_000..1_500_000).contains(&assert_holds(FEWER)));
 }
 
 #[test]
 #[ignore = "long: explores every order of events"]
-fn one_of_three_replicas_moves() {
+fn moving_one_of_three_replicas_is_safe() {
     assert!((1_000_000..5_000_000).contains(&assert_holds(ONE_OF_THREE)));
 }
 
 #[test]
 #[ignore = "long: explores every order of events"]
-fn two_layouts_hold_side_by_side() {
+fn two_concurrent_layouts_are_safe() {
     assert!((1_000..10_000).contains(&assert_holds(SIDE_BY_SIDE)));
 }
 
 #[test]
 #[ignore = "long: explores every order of events"]
-fn an_owner_that_counts_when_any_one_has_told_it_all_hides_writes() {
+fn bootstrap_from_one_owner_instead_of_a_quorum_allows_stale_reads() {
     assert_fails(Moves { without: &[Guard::CaughtUpWithAQuorum], ..ONE_OF_THREE }, KNOWN);
 }
 
 #[test]
 #[ignore = "long: explores every order of events"]
-fn a_quorum_of_one_layout_of_two_hides_writes() {
+fn quorum_in_only_one_of_two_concurrent_layouts_allows_stale_reads() {
     assert_fails(Moves { without: &[Guard::QuorumOfEachLayout, Guard::MissingAtFew], ..SIDE_BY_SIDE }, KNOWN);
 }
 
 #[test]
 #[ignore = "long: explores every order of events"]
-fn whoever_lets_go_when_one_of_the_owners_has_it_leaves_too_few() {
+fn dropping_a_copy_once_a_single_owner_has_it_leaves_too_few_copies() {
     assert_fails(Moves { without: &[Guard::AllServingHaveIt, Guard::MissingAtFew], ..ONE_OF_THREE }, COPIES);
 }
 
 #[test]
 #[ignore = "long: explores every order of events"]
-fn an_owner_that_returns_and_counts_at_once_hides_writes() {
+fn returning_owner_that_skips_bootstrap_allows_stale_reads() {
     assert_fails(Moves { without: &[Guard::ReturningIsFilled], ..BACK_AND_FORTH }, KNOWN);
 }
 
 #[test]
 #[ignore = "long: explores every order of events"]
-fn nobody_serves_for_ever_if_owners_do_not_begin() {
+fn move_gets_stuck_if_owners_cannot_bootstrap_when_none_is_serving() {
     assert_fails(Moves { without: &[Guard::OwnersBegin], ..BACK_AND_FORTH }, NO_DEAD_END);
 }
 
 #[test]
 #[ignore = "long: explores every order of events"]
-fn owners_that_begin_before_they_know_what_all_know_hide_writes() {
+fn starting_to_serve_before_catching_up_with_all_nodes_allows_stale_reads() {
     assert_fails(Moves { without: &[Guard::KnowsWhatAllKnow], ..FEWER }, KNOWN);
 }
 
 #[test]
 #[ignore = "long: explores every order of events"]
-fn words_from_before_the_layout_let_everybody_let_go() {
+fn trusting_clock_reports_from_an_earlier_layout_loses_copies() {
     assert_fails(Moves { without: &[Guard::WordOfTheseLayouts], ..BACK_AND_FORTH }, COPIES);
 }
 
 #[test]
 #[ignore = "long: explores every order of events"]
-fn words_of_those_who_do_not_serve_let_everybody_let_go() {
+fn trusting_clock_reports_from_non_serving_nodes_loses_copies() {
     assert_fails(Moves { without: &[Guard::WordOfOneThatServes], ..ONWARD }, COPIES);
 }
 
 /// It has 16 million states, in which nothing fails either.
 #[test]
 #[ignore = "long: explores every order of events"]
-fn one_of_three_moves_away_and_back_while_an_owner_hears_nothing() {
+fn moving_one_of_three_replicas_away_and_back_is_safe_with_a_stale_owner() {
     assert_holds_for(12, ONE_AWAY);
 }
 
 #[test]
 #[ignore = "long: explores every order of events"]
-fn who_has_missed_a_layout_knows_nothing_of_those_who_own_it_by_that() {
+fn ignoring_the_owners_of_a_skipped_layout_allows_stale_reads() {
     assert_fails(Moves { without: &[Guard::BetweenLayouts], ..ONWARD }, KNOWN);
 }
 
 #[test]
 #[ignore = "long: explores every order of events"]
-fn what_one_had_when_he_spoke_is_elsewhere_when_the_next_one_does() {
+fn trusting_reports_from_nodes_that_still_saw_a_serving_owner_allows_stale_reads() {
     assert_fails(Moves { without: &[Guard::NobodyServesForAll], ..FEWER }, KNOWN);
 }
 
 #[test]
 #[ignore = "long: explores every order of events"]
-fn a_former_owner_in_the_place_of_one_that_is_being_filled_hides_writes() {
+fn previous_owner_serving_in_place_of_a_bootstrapping_one_allows_stale_reads() {
     assert_fails(Moves { without: &[Guard::FormerIsNoReserve], ..ONWARD }, KNOWN);
 }
 
 #[test]
 #[ignore = "long: explores every order of events"]
-fn without_the_guards_found_here_one_move_is_safe() {
+fn single_move_is_safe_without_the_multi_move_guards() {
     assert!(assert_holds(Moves { without: FOUND_HERE, ..ONE_MOVE }) > 1_000);
 }
 
 #[test]
 #[ignore = "long: explores every order of events"]
-fn without_them_one_move_counts_on_words_that_count_the_asker() {
+fn single_move_without_multi_move_guards_needs_reports_that_count_the_new_owner() {
     let [a, b, c, d] = FOUND_HERE else { unreachable!() };
     let without = vec![*a, *b, *c, *d, Guard::WordCountsMe].leak();
     assert_fails(Moves { without, ..ONE_MOVE }, KNOWN);
@@ -154,50 +154,50 @@ fn without_them_one_move_counts_on_words_that_count_the_asker() {
 
 #[test]
 #[ignore = "long: explores every order of events"]
-fn without_them_two_moves_lose_what_was_acknowledged() {
+fn two_moves_without_the_multi_move_guards_lose_acknowledged_writes() {
     assert_fails(Moves { without: FOUND_HERE, ..BACK_AND_FORTH }, COPIES);
 }
 
 #[test]
 #[ignore = "long: explores every order of events"]
-fn two_replicas_come_in_the_place_of_one() {
+fn replacing_one_replica_with_two_is_safe() {
     assert!((10_000..5_000_000).contains(&assert_holds(MORE)));
 }
 
 #[test]
 #[ignore = "long: explores every order of events"]
-fn what_too_many_lack_who_are_to_serve_is_missed_during_a_move() {
+fn acknowledging_a_write_missing_at_too_many_future_owners_allows_stale_reads() {
     assert_fails(Moves { without: &[Guard::MissingAtFew], ..ONE_OF_THREE }, KNOWN);
 }
 
 #[test]
 #[ignore = "long: explores every order of events"]
-fn what_is_acknowledged_while_others_take_themselves_for_owners_still_is_missed_by_them() {
+fn acknowledging_without_waiting_for_previous_owners_allows_stale_reads() {
     assert_fails(Moves { without: &[Guard::WithThoseBefore], ..ONE_OF_THREE }, KNOWN);
 }
 
 #[test]
 #[ignore = "long: explores every order of events"]
-fn what_is_held_under_other_layouts_is_missed_by_those_who_have_caught_up_before() {
+fn counting_acks_from_other_layouts_allows_stale_reads() {
     assert_fails(Moves { without: &[Guard::HeldUnderTheseLayouts], ..ONE_OF_THREE }, KNOWN);
 }
 
 #[test]
 #[ignore = "long: explores every order of events"]
-fn one_that_answers_as_the_owner_that_it_was_hides_writes() {
+fn previous_owner_answering_as_an_owner_allows_stale_reads() {
     assert_fails(Moves { without: &[Guard::AnswersAsWhatItIs], ..ONE_OF_THREE }, KNOWN);
 }
 
 #[test]
 #[ignore = "long: explores every order of events"]
-fn others_may_say_who_is_no_owner() {
+fn trusting_a_peers_list_of_previous_owners_is_safe() {
     assert!(assert_holds(Moves { vouches: true, ..BACK_AND_FORTH }) > 40_000);
     assert!(assert_holds(Moves { vouches: true, ..ONWARD }) > 100_000);
 }
 
 #[test]
 #[ignore = "long: explores every order of events"]
-fn but_not_one_who_has_not_heard_of_the_layouts() {
+fn trusting_a_list_of_previous_owners_from_other_layouts_allows_stale_reads() {
     assert_fails(Moves { vouches: true, without: &[Guard::VouchedUnderTheseLayouts], ..ONWARD }, KNOWN);
 }
 
@@ -210,7 +210,7 @@ const TWO_AND_BACK: Moves =
 
 #[test]
 #[ignore = "long: explores every order of events"]
-fn a_replica_may_bootstrap_from_the_live_holders() {
+fn bootstrap_from_live_holders_is_safe() {
     for moves in [TWO_AND_BACK, BACK_AND_FORTH, MORE, ONWARD] {
         assert!(assert_holds(Moves { fills_from_live_holders: true, ..moves }) > 10_000);
     }
@@ -218,7 +218,7 @@ fn a_replica_may_bootstrap_from_the_live_holders() {
 
 #[test]
 #[ignore = "long: explores every order of events"]
-fn larger_clusters_may_bootstrap_from_the_live_holders() {
+fn bootstrap_from_live_holders_is_safe_in_larger_clusters() {
     for moves in [FEWER, TWO_ONWARD, ONE_AWAY] {
         assert_holds_for(12, Moves { fills_from_live_holders: true, ..moves });
     }
@@ -226,7 +226,7 @@ fn larger_clusters_may_bootstrap_from_the_live_holders() {
 
 #[test]
 #[ignore = "long: explores every order of events"]
-fn a_bootstrap_with_as_many_silent_nodes_as_copies_hides_writes() {
+fn bootstrap_with_as_many_silent_nodes_as_copies_allows_stale_reads() {
     assert_fails(
         Moves { fills_from_live_holders: true, without: &[Guard::FewerSilentThanCopies], ..BACK_AND_FORTH },
         KNOWN,
